@@ -21,6 +21,11 @@
 //! Each connection has a higher *epoch* than the one before. The *version* of a write is that epoch and a counter. A
 //! *load* sends all rows of a table. An *origin* is the partition and the offset from which an appended row comes. The
 //! *generation* is part of the id of such a row, and changes when offsets can be used again.
+//!
+//! A sink either keeps one row for each key (*upserts*), or *appends* rows. `parking` has the parked rows in memory,
+//! with the changes that the log does not have yet. In the progress, `sent` is the announced LSN, and `committed` is
+//! the confirmed position. `partial` takes the place of `committed` while a table lacks a part of its load, or was left
+//! out.
 
 mod check_target;
 mod resume;
@@ -156,6 +161,8 @@ impl TargetWriter {
 
         let stored = log.stored();
         self.requests.flush = stored.flush_requested;
+        // A user has edited the parked rows in the log. Store this writer's own changes first, because the reload
+        // replaces all that is in memory.
         if std::mem::replace(&mut self.requests.parked_edited, stored.parked_edited) != stored.parked_edited {
             self.commit().await?;
             self.save().await?;
@@ -183,6 +190,8 @@ impl TargetWriter {
         self.connection.target.delivery().batch_rows_max.max(1)
     }
 
+    /// Starts a batch of `rows` as of `lsn`. No row is a delete, and none is marked `is_new`, which would promise the
+    /// target that it does not have the row yet.
     pub fn batch(&self, rows: RecordBatch, lsn: Lsn) -> SinkBatch {
         SinkBatch {
             deletes: vec![false; rows.num_rows()],
@@ -217,6 +226,7 @@ impl TargetWriter {
         for chosen in chosen.chunks(self.batch_rows_max()) {
             self.announce(batch.lsn).await?;
             let mut part = SinkBatch { version: self.next_version()?, ..batch.select(chosen)? };
+            // A key that is or was parked may have an earlier row in the target, so it must not count as new.
             if !self.parking.is_empty() || self.parking.has_changes() {
                 part.is_parked = self.row_ids(table, &part)?.iter().map(|id| self.parking.contains(id)).collect();
                 part.is_new.iter_mut().zip(&part.is_parked).for_each(|(is_new, is_parked)| *is_new &= !is_parked);
@@ -243,7 +253,8 @@ impl TargetWriter {
     ) -> Result<(), Fault> {
         self.check_appends_if_due().await?;
         let rows_max = self.batch_rows_max();
-        // The rows that are parked when a retry begins are later than those of the retry.
+        // A parked row blocks the later rows with its key. But the rows that are still parked when a retry begins come
+        // after the retried ones, so they must not block those.
         let ignored = if is_retry { self.parking.blocked_keys() } else { Default::default() };
 
         for (number, origins) in origins.chunks(rows_max).enumerate() {
@@ -255,6 +266,7 @@ impl TargetWriter {
             let waits =
                 |row: &usize| batch.order_keys.get(*row).copied().flatten().is_some_and(|key| blocked.contains(&key));
             let (waiting, chosen): (Vec<_>, Vec<_>) = (0..origins.len()).partition(waits);
+            // A sink that appends has only the table with the index 0.
             self.write(
                 0,
                 &batch,
@@ -389,7 +401,9 @@ impl TargetWriter {
             self.commit().await?;
         }
 
-        // A busy sink does not store its progress here. The next round stores it together with its announcement.
+        // A busy sink does not store its progress here, because the next round stores it together with its
+        // announcement. It counts as busy if it has read input, has committed writes since the last save, and that save
+        // is recent.
         let has_written = self.saved.last_commit().is_some_and(|saved| saved.version != self.position.version);
         let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < REQUEST_INTERVAL.as_millis() as i64;
         if is_requested || !has_read || !has_written || !is_recent {
@@ -413,6 +427,8 @@ impl TargetWriter {
             self.commit_writes(writes).await?;
         }
 
+        // The position counts as committed only once all tables are loaded and up to date. After that it stays so,
+        // until `require_load` withdraws it.
         let mut tables = self.connection.tables.iter().map(|table| self.tables.get(&table.id));
         let is_complete = self.progress.committed.is_some()
             || self.connection.omitted.is_none()
@@ -487,7 +503,8 @@ impl TargetWriter {
                 self.checked_definitions = Some(definitions);
                 return;
             }
-            // A new table can be dropped again before the supervisor has seen it.
+            // Check again instead of waiting forever. If a new table is dropped before the supervisor has seen it, the
+            // definitions match again, and no one ends this run.
             sleep(REQUEST_INTERVAL).await;
         }
     }

@@ -9,6 +9,11 @@
 //! Each connection of the sink has a higher *epoch*, and a version is that epoch followed by a counter. A connection
 //! *claims* the table by storing its epoch, and stops when it finds a higher one. A *load* sends all rows again, and
 //! then deletes those with earlier versions. The keys whose new rows were refused (*parked*) keep their earlier rows.
+//!
+//! The sink's runtime calls the methods of `Target`: `claim` once, and then `write` and `commit` repeatedly.
+//! `ClickHouseTable` (`clickhouse/table.rs`) has the quoted names and the encodings of the columns. `BatchRefusals`
+//! collects the refused rows of a batch. For appends, it also refuses each later row with the same key, so that the
+//! rows of a key stay in order.
 
 mod client;
 mod renamed_key;
@@ -120,6 +125,7 @@ impl Target for ClickHouse {
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         self.flush().await?;
+        // This fails if the table was dropped or replaced, so that no position is stored for rows that are gone.
         self.table.summary(&self.client).await?;
         self.store_position(position.version, &position.encode()).await
     }
@@ -139,6 +145,8 @@ impl Target for ClickHouse {
         self.client.execute_long(statement).await
     }
 
+    /// Returns the indexes of the rows whose keys the table lacks. `None` if the table has a TTL, because a missing row
+    /// may then have expired.
     async fn missing_rows(&mut self, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError> {
         if self.table.summary(&self.client).await?.has_ttl {
             return Ok(None);
@@ -272,7 +280,8 @@ impl ClickHouse {
         if rows.is_empty() {
             return Ok(());
         }
-        // The next connection finds the new constraint, and parks the row.
+        // A violation here means that a constraint was added after this connection began. The error ends the
+        // connection. The next one knows about the constraint, searches for the violating row, and parks it.
         self.client
             .insert(&self.table, &rows)
             .await?
@@ -316,7 +325,7 @@ impl ClickHouse {
         let (version, owner, position): (WriteVersion, String, String) =
             self.client.select(query).await?.pop().unwrap_or_default();
 
-        // Two clusters can choose the same epoch.
+        // Two clusters can choose the same epoch, so an equal epoch counts as our own only if the owner is this sink.
         let is_fenced = version.epoch() > self.epoch || version.epoch() == self.epoch && owner != self.spec.owner();
         if is_fenced { Err(TargetError::Fenced(version.epoch())) } else { Ok(position) }
     }

@@ -11,6 +11,11 @@
 //! document for each key (*upserts*), or *appends* rows, whose ids come from their place in the log. Only appends can
 //! go to a data stream or an alias, which `rolls_over` to new indexes. Through [`Contents`], the runtime reads the
 //! index back to compare it with the input.
+//!
+//! `index` is the index with the rows, and its *writers* are the epochs that have an alias. `document` is this sink's
+//! document in the index of positions. Its `history` identifies the index as the sink last saw it. `follow_history`
+//! updates that, and returns false if the documents that were written earlier may be lost. A row `is_new` if no earlier
+//! connection can have sent it.
 
 mod bulk;
 mod client;
@@ -158,7 +163,8 @@ impl Target for OpenSearchTarget {
         state.sink = Some(self.spec.owner());
         state.epoch = epoch;
 
-        // If two writers claim at once, both can add their alias. The second store ends one before it writes.
+        // The document is stored before and after the alias is replaced. If two writers claim at once, both can add
+        // their alias, but the second store then fails for one of them before it writes a row.
         self.document.store(&self.client).await?;
         self.index.replace_writers(&self.client, &writers, epoch).await?;
         self.document.store(&self.client).await?;
@@ -223,7 +229,8 @@ impl Target for OpenSearchTarget {
         Ok(Some(documents.filter(|(_, document)| document["found"] == false).map(|(row, _)| row).collect()))
     }
 
-    /// The indexes of a data stream or an alias can expire.
+    /// The indexes of a data stream or an alias can expire. They are never reported as empty, because that would not
+    /// show a loss.
     async fn is_empty(&mut self) -> Result<bool, TargetError> {
         if self.index.rolls_over || self.has_uncommitted_writes || self.index.has_visible_rows(&self.client).await? {
             return Ok(false);

@@ -11,6 +11,11 @@
 //!
 //! For example, slot 7 had 40 writes at the stored position, and has 38 after a failover. The next connection then
 //! reports no position, so a sink of upserts runs a *load*, which sends all rows again.
+//!
+//! A sink either keeps one Redis key for each row (*upserts*), or *appends* rows to a stream. `Layout`
+//! (`redis/layout.rs`) converts rows into keys and commands, and `Nodes` has the connections to the servers. The sink's
+//! runtime first calls `claim`, which stores the new epoch and returns the position, and then `write` and `commit`.
+//! Through `Contents`, it reads the keys back to compare them with the input.
 
 mod layout;
 mod nodes;
@@ -105,6 +110,8 @@ async fn connect_table(spec: TargetSpec, nodes: Arc<Nodes>) -> Result<Box<dyn Ta
         nodes,
     };
 
+    // On each node, the operation `check` tests the rights for the sink's commands, and returns the sink that owns the
+    // state key.
     let checks = Vec::from_iter(target.probes.values().map(|slot| {
         let mut script = target.script(*slot, &[], "check");
         script.arg(&target.layout.name).arg(target.layout.command_names());
@@ -146,7 +153,8 @@ impl Target for RedisTarget {
         self.uncommitted = others.map(|(slot, _)| *slot).collect();
         self.has_earlier_ttl = state.get("ttl").filter(|ttl| !ttl.is_empty()) != self.layout.ttl_ms.as_ref();
         if self.has_earlier_ttl || self.writes.iter().any(|(slot, writes)| *writes < committed(slot)) {
-            // New writes will hide the loss, so the position is removed first.
+            // New writes would raise the numbers again and hide the loss from a later connection. So the position is
+            // removed before any write.
             self.store_position(String::new(), Vec::new()).await?;
             return Ok(None);
         }
@@ -166,6 +174,8 @@ impl Target for RedisTarget {
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
+        // The position may be stored only after all other slots have their writes. The commands of the home slot are
+        // kept back, so that they run in one script with it.
         let with_position = self.pending.remove(&self.home).unwrap_or_default();
         if self.writes.len() > 1 {
             self.flush_and_probe().await?;
@@ -232,6 +242,7 @@ impl Contents for RedisTarget {
             let reads = keys.iter().map(|key| self.layout.read(key)).collect();
             let mut rows = Vec::new();
             for (key, answer) in keys.into_iter().zip(self.nodes.send(node, reads).await?) {
+                // An empty value equals no row, so the load writes the key again with the present lifetime.
                 let value = if self.has_earlier_ttl { Some(Bytes::new()) } else { self.layout.stored(answer)? };
                 rows.push(StoredRow { id: key.into(), value });
             }
@@ -286,7 +297,8 @@ impl RedisTarget {
         self.flush().await
     }
 
-    /// Runs one script for each pending slot.
+    /// Runs one script for each pending slot. Each script gets the number of writes that the slot should have, and
+    /// fails if the server has another number. A script without commands only makes that check.
     async fn flush(&mut self) -> Result<(), TargetError> {
         let mut scripts = Vec::new();
         for (slot, commands) in std::mem::take(&mut self.pending) {

@@ -3,6 +3,11 @@
 //! The membership service decides what to change, and calls this on the leader. A new member begins as a *learner*,
 //! which receives the log but does not vote. Voters are replaced by Raft's *joint* change, during which both the old
 //! and the new majority must agree. One change runs at a time, and repeating a change has no effect.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard on this member. `metrics` reads
+//! openraft's latest state, `status` summarizes it, and `until` waits for a condition on that status. In a status,
+//! `membership` is the LSN of the latest change of members. `change_turn` is the lock for changes of the members or the
+//! leader. A member counts as silent after the `lease`, which is one and a half election timeouts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,6 +105,7 @@ impl<M: ApplyTarget> Consensus<M> {
             return Err(ControlError::NotLeader);
         }
         if self.status()?.is_changing_members {
+            // A change that adds no voter makes openraft leave the joint membership for its new set of voters.
             self.commit_change(ChangeMembers::AddVoterIds(BTreeSet::new())).await?;
         }
         Ok(())
@@ -130,7 +136,9 @@ impl<M: ApplyTarget> Consensus<M> {
         if let Some(id) = voters.iter().find(|id| !self.is_member(**id)) {
             return refuse(format!("{id} is not a member; let it join first"));
         }
-        // Once the change is in the log, nothing is committed without a majority of the new voters.
+        // Once the change is in the log, nothing is committed without a majority of the new voters. So wait until a
+        // majority of them has all applied entries. The wait takes half of the request's time, which leaves the rest
+        // for the change.
         let required = self.status()?.applied;
         let ready = || self.members(required).iter().filter(|one| one.in_sync && voters.contains(&one.id)).count();
         let has_majority = self.until(|now| !now.is_leader || 2 * ready() > voters.len());
@@ -146,12 +154,15 @@ impl<M: ApplyTarget> Consensus<M> {
         if !self.is_member(id) {
             return Ok(());
         }
-        // As a learner it still receives the entry that ends its right to vote, and then starts no election.
+        // Take the member's vote first, and remove it afterwards. As a learner it still receives the entry that ends
+        // its right to vote, and so starts no election.
         self.set_voters(self.voters().iter().map(|voter| voter.id).filter(|voter| *voter != id).collect()).await?;
         self.commit_change(ChangeMembers::RemoveNodes([id.to_u64()].into())).await
     }
 
     async fn commit_change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), ControlError> {
+        // If the term ends first, the result is unknown, which `TimedOut` expresses. The argument `true` keeps former
+        // voters as learners.
         let term = self.leading()?.term;
         let result = tokio::select! {
             biased;

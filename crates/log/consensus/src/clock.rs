@@ -118,6 +118,8 @@ impl ShardClock {
             *state = ClockState { offset_ms, basis: Basis::Majority, jump: None };
             return;
         }
+        // Too few answers decide nothing. A time that was established earlier is kept, because the elapsed time
+        // advances it correctly.
         if 2 * samples.len() <= voters || matches!(state.basis, Basis::Majority | Basis::Alone) {
             return;
         }
@@ -183,11 +185,14 @@ impl Clock for ShardClock {
         self.read().1
     }
 
+    /// The time by which old data may be deleted, or `None` while the time is in doubt.
     fn trusted_ms(&self) -> Option<i64> {
         let (system_ms, time_ms, basis) = self.read();
         (basis == Basis::Majority || (basis == Basis::Alone && system_ms == time_ms)).then_some(time_ms)
     }
 
+    /// The time for new records. Without a majority it is the later of the two times, because a record with too early a
+    /// time would expire too early.
     fn record_time_ms(&self) -> i64 {
         match self.read() {
             (_, time_ms, Basis::Majority) => time_ms,

@@ -22,6 +22,12 @@
 //! - A member that is unfit to lead, for example because its disk is full, lets the others campaign first.
 //!
 //! A *data shard* is a further Raft group with the records of some partitions, whose offsets shard 0 assigns.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard on this member. `metrics` reads
+//! openraft's latest state, and `local` has ours. There, `may_have_lost_writes` is set after either kind of loss, and
+//! `is_log_incomplete` only after damage. A member that `abstains` starts no election. `probed` is this member's own
+//! answer to a probe, with the end of its log in `last`. `runtime_config().elect` turns openraft's own election timer
+//! on or off.
 
 use std::sync::Arc;
 
@@ -122,6 +128,8 @@ impl<M: ApplyTarget> Consensus<M> {
     async fn find_longest_log(&self, has_waited: bool) {
         let (probes, voters) = self.probe_latest_voters().await;
         let is_damaged = probes.values().any(|probed| probed.is_log_incomplete);
+        // A damaged log can end at a time when its member was the only voter. The answer of one damaged voter therefore
+        // does not show that all have answered.
         let is_complete = probes.len() == voters && (voters > 1 || !is_damaged);
         // `wal.sync=os` accepts a loss after a power failure. After damage, the absent voters are always awaited.
         let majority_lost_power =
@@ -151,6 +159,8 @@ impl<M: ApplyTarget> Consensus<M> {
         };
 
         let mut known = self.voters();
+        // `candidate` is the last member that was refused a vote. It is asked too, because it may be a voter that this
+        // log no longer names.
         let candidate = self.local.lock().candidate.clone();
         known.extend(candidate.filter(|candidate| !self.is_voter(candidate.id)));
         let mut probes = self.probe(&known).await;
@@ -172,7 +182,9 @@ impl<M: ApplyTarget> Consensus<M> {
         })
     }
 
-    /// Starts an election that overrides the voters' leases, unless the vote has changed.
+    /// Starts an election that overrides the voters' leases, unless the vote has changed. A *lease* is the time after a
+    /// leader's message in which a member votes for no other. To override it, this member acts as if the leader had
+    /// transferred its leadership to it.
     async fn elect_now(&self, vote: Vote) {
         let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.id().to_u64(), None)).await;
     }

@@ -8,6 +8,9 @@
 //! A member has *caught up* when it has applied an entry that it proposed after its start. A *probe* is a regular
 //! request that asks a voter where its log ends. The *gate* can make apply wait for another shard, and `fitness` has
 //! the reasons why this member should not lead.
+//!
+//! openraft's snapshot is our *checkpoint*: the applied state on disk, after which the earlier log is no longer needed.
+//! A *single node* is a group without other members.
 
 use std::sync::Arc;
 
@@ -38,6 +41,7 @@ use crate::receive::HasSpace;
 /// One shard's consensus. Lives on the shard's thread.
 pub struct Consensus<M: ApplyTarget> {
     pub(crate) raft: Raft<Types, Machine<M>>,
+    /// openraft's latest state, which `metrics` reads.
     pub(crate) watched: WatchReceiverOf<Types, RaftMetrics<Types>>,
     pub(crate) wal: Arc<Wal>,
     pub(crate) log: LogStore,
@@ -45,13 +49,17 @@ pub struct Consensus<M: ApplyTarget> {
     pub(crate) clock: Arc<ShardClock>,
     pub(crate) fitness: Fitness,
     pub(crate) gate: Gate,
+    /// The queue of the shard's main task, which gets the commands that followers forward.
     pub(crate) proposals: ProposalSender,
+    /// The last applied entry, and the outcomes that a forwarded request waits for.
     pub(crate) recent: Arc<Mutex<RecentOutcomes>>,
     pub(crate) term_at_start: Term,
+    /// Given the LSN of the last checkpoint, whether appends must wait for the next one.
     pub(crate) is_log_full: Box<dyn Fn(Lsn) -> bool + Send + Sync>,
     pub(crate) has_space: HasSpace,
     pub(crate) local: Mutex<Local>,
     pub(crate) local_changed: Notify,
+    /// Keeps received appends in order while they wait for room.
     pub(crate) append_turn: tokio::sync::Mutex<()>,
     /// Held during a change of members or of the leader.
     pub(crate) change_turn: tokio::sync::Mutex<()>,
@@ -82,6 +90,7 @@ pub(crate) struct Local {
     pub snapshot_needed: Option<SnapshotNeeded>,
     /// The first entry of the last append for which the disk had no space.
     pub refused_entry: Lsn,
+    /// Recognizes a forwarded request that arrives twice.
     pub forwarded: SeenCalls,
     pub failure: Option<Arc<str>>,
 }
@@ -179,7 +188,8 @@ impl<M: ApplyTarget> Consensus<M> {
         }
         let point = if lsn >= lsn_of(&checkpoint) { Ok(Some(checkpoint)) } else { self.log.id_at(lsn) };
         if point.is_err() && self.wal.damaged().is_some() {
-            // The repair purges more than this.
+            // The entry is in a damaged file. The repair of the WAL will purge up to the checkpoint, which includes
+            // this request.
             return Ok(());
         }
 

@@ -2,6 +2,9 @@
 //! that cluster, and runs a read-only server that never has a leader of its own.
 //!
 //! They are passed to openraft as if a leader had sent them, so the WAL, checkpoints and purges work as on any follower.
+//!
+//! `Consensus` (`engine.rs`) wraps openraft for one shard. `append_turn` keeps appends in order. `has_room` is false
+//! while a checkpoint or an fsync must complete first, and `wait_for_space` checks the free disk space.
 
 use daybook_wal::Record;
 use openraft::EntryPayload;
@@ -36,8 +39,11 @@ impl<M: ApplyTarget> Consensus<M> {
         while !self.has_room(&self.status()?) {
             tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
         }
+        // The pretended leader has an id that no member has. Its term must not be below the stored one, or openraft
+        // would refuse the append.
         let vote = Vote::new_committed(term_of(&last).max(self.log.term()).0, NO_MEMBER);
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit: Some(last) };
+        // The deadline is now, so a full disk fails at once.
         if !self.wait_for_space(&request, tokio::time::Instant::now()).await {
             return Err(refused("the disk is full; free some space"));
         }

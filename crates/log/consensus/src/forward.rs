@@ -3,6 +3,12 @@
 //!
 //! The leader answers only where the commands were committed. The follower takes their outcomes from its own apply of that
 //! entry, so outcomes need no encoding, and the caller can read its write on the member that it wrote to.
+//!
+//! `Consensus` (`engine.rs`) wraps openraft for one shard on this member. The follower calls `forward`, and the leader
+//! runs `serve_forward`, which puts the commands into `proposals`, the queue of its own writers. An *outcome* is the
+//! result of applying one command, and apply reports those to `recent`. A *session* is one run of a member's process,
+//! and its *calls* are its numbered requests. `replicas` is how many members must have the entry before the answer, if
+//! a majority is not enough. `term_at_start` is the term that this member had stored when it started.
 
 use std::collections::VecDeque;
 
@@ -47,8 +53,10 @@ impl<M: ApplyTarget> Consensus<M> {
         replicas: usize,
     ) -> Result<(Lsn, Vec<Outcome>), ProposeError> {
         let count = commands.len();
+        // The entry only carries the commands. The leader puts them into an entry with its own time.
         let entry = Entry { time: TimestampMs(0), commands };
         let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
+        // The LSN is not known yet, so keep the outcomes of all entries until the answer names one.
         self.recent.lock().keep_to = (count > 0).then_some(Lsn(u64::MAX));
         let committed = self.ask_leader(leader, Forward { session: self.peers.session, term, replicas, entry }).await;
         if let Ok((lsn, _)) = committed {
@@ -80,7 +88,8 @@ impl<M: ApplyTarget> Consensus<M> {
                 Ok(Some(Answer::DiskFull)) => return Err(ProposeError::DiskFull),
                 Ok(_) => break,
                 Err(_) if self.status().is_ok_and(|now| now.term == term && now.leader.is_some()) => {}
-                // A leader that has handed over still answers.
+                // The term has ended, or the leader is out of contact. Wait a little longer, because a leader that has
+                // handed over its role still answers.
                 Err(_) => deadline = deadline.min(Instant::now() + options.election_timeout / 2),
             }
         }

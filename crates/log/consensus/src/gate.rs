@@ -4,6 +4,10 @@
 //! that it has applied. Its shards receive their logs separately, and one must not apply an entry that refers to
 //! entries which another still lacks. Meanwhile the member stores a limited number of further entries. No checkpoint
 //! can begin during the wait, so a stop must be able to end it.
+//!
+//! The *engine* is openraft, which `Consensus` (`engine.rs`) wraps for one shard. Its state machine calls `pass` before
+//! each entry, and `note_applied` after it. `receive.rs` drops the leader's appends while `is_full_behind_gate`.
+//! `is_log_full` says whether the WAL after an LSN has grown so large that a checkpoint must come first.
 
 use std::io;
 use std::sync::Arc;

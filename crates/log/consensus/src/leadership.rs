@@ -7,6 +7,13 @@
 //!   is stopping. Proposals pause until the entries in flight are applied, and the successor is then elected at once.
 //! - It *resigns* if no majority answers or an fsync hangs. The term ends immediately, and the others hold an election.
 //!   openraft alone would let such a leader continue later.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard on this member. `metrics` reads
+//! openraft's latest state, `until` waits for a condition on the status, and `settle` waits until openraft has handled
+//! all earlier requests. `change_turn` is the lock for changes of the members or the leader. A member is *unfit* if
+//! `fitness` has a reason against it, such as a full disk. The others learn that from regular requests called *probes*.
+//! The `lease` is one and a half election timeouts, and `sync_wait` is how long the oldest append has waited for its
+//! fsync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +101,8 @@ impl<M: ApplyTarget> Consensus<M> {
         let successor = successor(&self.leading()?).ok_or_else(refusal)?;
         self.raft.trigger().transfer_leader(successor.to_u64()).await.map_err(|_| ControlError::Closed)?;
         let replaced = timeout(self.options().lease(), self.until(|now| now.term > term && now.leader.is_some())).await;
-        // openraft accepts no more writes in this term, even if the successor never received the request.
+        // After the request, openraft accepts no more writes in this term, even if the successor never received it. So
+        // the term must end. If the successor has taken over, this call does nothing.
         self.resign(term, "the successor did not take over");
         let leader = replaced.map_err(|_| ControlError::TimedOut)??.leader;
         if leader.is_some_and(is_candidate) { Ok(()) } else { Err(ControlError::TimedOut) }
@@ -145,7 +153,9 @@ impl<M: ApplyTarget> Consensus<M> {
         self.local_changed.notify_waiters();
         self.announce_resignation();
 
-        // openraft's leader steps down only when it sees a higher term.
+        // openraft's leader steps down only when it sees a higher term. So send it a request for a vote in the next
+        // term, from a candidate that does not exist. The request claims the longest possible log and a transfer of
+        // leadership, so that it cannot be refused.
         let last_log_id = Some(log_id(term, Lsn(POSITION_MAX)));
         let leadership_transfer_from = Some(Vote::new_committed(term.0, self.id().to_u64()));
         let request = VoteRequest { vote: Vote::new(term.0 + 1, NO_MEMBER), last_log_id, leadership_transfer_from };
@@ -191,6 +201,8 @@ impl<M: ApplyTarget> Consensus<M> {
         if sync_wait >= options.sync_wait_max() {
             return self.resign(tenure.term, "an fsync of the log does not complete");
         }
+        // The followers can commit an entry before the leader's own fsync ends. That shows that its disk is slower than
+        // theirs.
         let is_behind = self.wal.durable() < Some(status.applied);
         tenure.slow_for = if is_behind && sync_wait >= options.heartbeat_interval {
             (tenure.slow_for + options.heartbeat_interval).min(SLOW_DISK_MAX)
@@ -233,6 +245,7 @@ impl<M: ApplyTarget> Consensus<M> {
         term.filter(|term| *term > self.local.lock().resigned)
     }
 
+    /// Whether all entries in the log are applied, so that none is in flight.
     fn is_drained(&self, status: &Status) -> bool {
         self.wal.last().is_none_or(|(_, last)| last <= status.applied)
     }

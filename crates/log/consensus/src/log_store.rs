@@ -5,6 +5,11 @@
 //! entries. Recent entries are read from a cache.
 //!
 //! With other members, no fsync and no read of a range runs on the shard's thread, which must keep answering them.
+//!
+//! A *checkpoint* is the applied state on disk, after which the log can be *purged* up to its entry. The *hard state*
+//! is the WAL's file with the vote. The witness records a copy of the vote, the last `acknowledged` entry, and the last
+//! entry that is known to be `synced`. The last two differ with `wal.sync=os`, where an append completes without an
+//! fsync.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -64,6 +69,7 @@ struct LogStoreState {
     vote: Option<Vote>,
     /// Whether the group has other members.
     is_replicated: bool,
+    /// This shard's part of the memory limits that all shards of the process divide.
     share: BudgetShare,
     purge_point: Option<LogId>,
 }
@@ -198,6 +204,8 @@ impl LogStore {
         (from.max(self.wal.first().map_or(0, |first| first.0)), to)
     }
 
+    /// Runs `work` on a blocking thread. A single node runs it directly, because it has no other members to answer
+    /// meanwhile.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Wal, &Witness) -> io::Result<T> + Send + 'static,
@@ -285,7 +293,8 @@ pub(crate) fn encode_payload(payload: &Payload) -> (u8, Vec<Bytes>) {
 }
 
 /// A single small command indicates one writer that waits for each answer, so there is no other work during the sync.
-/// With more writers, entries contain several commands.
+/// With more writers, entries contain several commands. Returns whether that is the case, so that the caller's thread
+/// can do the fsync itself.
 fn is_alone(entries: &[RaftEntry]) -> bool {
     let [entry] = entries else { return false };
     match &entry.payload {
@@ -317,7 +326,8 @@ fn to_log_id(at: (Term, Lsn)) -> LogId {
 
 impl RaftLogReader<Types> for LogStore {
     /// Only apply uses this. openraft collects the whole stream first, which in a recovery is all of the log after the
-    /// checkpoint, so commands beyond [`APPLY_BYTES_MAX`] are deferred.
+    /// checkpoint. So the entries beyond [`APPLY_BYTES_MAX`] are *deferred*: they are delivered without their commands,
+    /// and the state machine reads them again.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,

@@ -6,6 +6,11 @@
 //! `election.rs` then restricts this member's vote until the leader has sent the entries again.
 //!
 //! A member has a witness exactly while its group has another voter, from which it can receive lost entries.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard. In its `local` state,
+//! `may_have_lost_writes` restricts the vote, `is_log_incomplete` says that the cause is damage, and `started_at` is
+//! set until the member has caught up after its start. A *probe* asks a voter where its log ends, and which voters that
+//! log names.
 
 use std::io;
 use std::sync::Arc;
@@ -54,9 +59,12 @@ impl<M: ApplyTarget> Consensus<M> {
         let has_other_voter = self.voters().iter().any(|voter| voter.id != self.id());
         let is_log_incomplete = match &witnessed {
             Some(known) => {
+                // After a power failure with `wal.sync=os`, the loss of unsynced entries is expected. Only a missing
+                // synced entry is damage then.
                 let required = if self.options().may_have_lost_writes { known.synced } else { known.acknowledged };
                 known.is_log_incomplete || last < required
             }
+            // A voter among others must have a witness, so a missing one shows that files were lost.
             None => has_other_voter && self.is_voter(self.id()),
         };
 
@@ -72,7 +80,8 @@ impl<M: ApplyTarget> Consensus<M> {
             local.is_log_incomplete = true;
         }
 
-        // A snapshot can make a new member a voter before it has appended anything.
+        // A snapshot can make a new member a voter before it has appended anything. A joining member therefore gets its
+        // witness in advance. Otherwise the next start would take the missing file for damage.
         let is_joining = self.options().mode == StartMode::Join && self.voters().is_empty();
         let stored = if has_other_voter || is_joining || is_log_incomplete {
             let applied = witness.get().unwrap_or_default().applied;

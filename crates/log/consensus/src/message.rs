@@ -3,6 +3,10 @@
 //!
 //! Decoding checks what openraft and the WAL assume without checking: consecutive LSNs, terms that do not decrease, votes
 //! that belong to their sender, and numbers that cannot overflow.
+//!
+//! A *probe* asks a voter where its log ends, whether it is *fit* to lead, and what time it has. A follower *forwards*
+//! the commands of its clients to the leader, and `replicas` is how many members must then have the entry. A vote that
+//! `overrides_lease` is considered although the voter has recently heard from a leader.
 
 use bytes::Bytes;
 use daybook_command::{Entry, Member, MemberId};

@@ -9,6 +9,10 @@
 //!
 //! A *call* is one numbered exchange with the member, here a whole stream of appends. There are two *lanes*, so that
 //! heartbeats do not wait behind entries. The `purge_point` is the last entry that the leader is removing from its log.
+//!
+//! `peers` carries the calls, and remembers the last `contact` with each member. `options.share` divides limits among
+//! the shards of the process, which use the same memory and the same links. A *checkpoint* is the applied state on
+//! disk, which openraft calls a snapshot.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -166,6 +170,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
             let share = &self.link.peers.options.share;
             let has_room = bytes < share.of_memory(WINDOW_BYTES_MAX) && self.window.len() < CALL_REQUESTS_MAX;
             let may_send = !self.input.is_done() && has_room;
+            // Allow time for sending the oldest append over a slow link that all shards use at once.
             let transfer_ms = self.window.front().map_or(0, |sent| sent.bytes / BYTES_PER_MS_MIN * share.shards());
             let limit = self.answer_timeout + Duration::from_millis(transfer_ms as u64);
             let deadline = match self.overdue {
@@ -188,7 +193,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
                         continue;
                     };
 
-                    // openraft postpones a purge for as long as a slow member reads the range.
+                    // openraft postpones a purge for as long as a slow member reads the range. So end the stream if the
+                    // member needs entries that are about to be purged. Heartbeats and the first empty append read no
+                    // entries, and may pass.
                     let is_stream = self.link.purpose == Purpose::Replicate && self.sent > 0;
                     if (is_stream || !request.entries.is_empty()) && request.prev_log_id < self.link.log.purge_point() {
                         return Some(Err(RPCError::Unreachable(unreachable("the member is too far behind"))));

@@ -3,6 +3,10 @@
 //! What openraft calls a snapshot is our checkpoint. The target collects the changes between two entries, and another
 //! thread writes them together with the `RaftMeta`: the last entry and the members at that point. This file also starts
 //! *flushes*, which move records from memory to files between checkpoints.
+//!
+//! A *checkpoint* stores the applied state on disk, so that the log before it can be *purged*. `log.purge_point` is the
+//! last entry that is purged. `gate` can delay an entry on a *standby*, which is a member in a second region. `recent`
+//! gives the outcomes of an entry to a follower that has forwarded its commands.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor};

@@ -3,6 +3,10 @@
 //! A *call* has a number, which the other member repeats in its answers. `Inbound` receives all messages: it passes an
 //! answer to the call that waits for it, and queues a request for `receive.rs`. This file also remembers when each
 //! *peer*, which is another member of the shard, was last heard and last acted as the leader. Elections use that.
+//!
+//! The transport has two *lanes* to each peer: `Log` for entries and forwarded commands, and `Control` for small
+//! messages, which must not wait behind them. An *incarnation* is the part of a member's id that tells apart the
+//! replicas which one node has had.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -171,7 +175,8 @@ impl Peers {
             }
             Body::Append { purpose, ref request, .. } => {
                 contact.led_at = Some(Instant::now());
-                // Entries may still arrive on their own lane after the leader was lost.
+                // Old entries may still arrive on their own lane after the leader was lost. So only a heartbeat or a
+                // new term shows that it leads again.
                 contact.is_lost &= purpose != Purpose::Heartbeat && request.vote.leader_id.term <= contact.led_term;
                 contact.led_term = request.vote.leader_id.term;
                 if purpose == Purpose::Replicate { &self.log_room } else { &self.control_room }

@@ -4,6 +4,11 @@
 //! In Raft, followers hear only from the leader. But our rules for elections must know about the other candidates when
 //! there is no leader, and a wrong clock is found only by comparing it with others. `election.rs` and `clock.rs` use
 //! the answers.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard. The answers are stored in its
+//! `local` state. `clock` is the time on which the voters agree, and a `Sample` is one voter's time for that
+//! comparison. `fitness` has the reasons why this member should not lead. `check_other_address` notices if a copy of
+//! this member's directory has run elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +41,8 @@ impl<M: ApplyTarget> Consensus<M> {
             }
             self.judge_own_clock();
 
+            // Ask more often while writes or an election wait for the answers. A leader proposes nothing until its time
+            // is known, and a member that has just started votes by the logs of the others.
             let is_urgent = !self.clock.is_known() || (status.leader.is_none() && self.is_starting());
             sleep(if is_urgent { self.options().heartbeat_interval } else { self.options().election_timeout }).await;
         }
@@ -44,6 +51,7 @@ impl<M: ApplyTarget> Consensus<M> {
     fn judge_own_clock(&self) {
         let error_ms = self.clock.error_ms();
         let is_wrong = error_ms != 0 && self.clock.is_known() && !self.is_only_voter();
+        // `set_unfit` returns whether that was a change, so each change is logged once.
         if !self.fitness.set_unfit("the system clock differs from those of the other members", is_wrong) {
             return;
         }

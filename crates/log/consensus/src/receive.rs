@@ -3,6 +3,15 @@
 //! Most are passed to openraft, after our own checks. For example, a vote is not given to a candidate that may lack
 //! entries, and an append is dropped if the disk is full. Each request runs in a task of its own, and the tasks start
 //! in the order of arrival.
+//!
+//! These are methods of `Consensus` (`engine.rs`), which wraps openraft (`raft`) for one shard on this member.
+//! `metrics` reads openraft's latest state, `local` has ours, and `fail` stops the shard. A *probe* asks where this
+//! member's log ends. Three things can hold up an append: `has_room` is false until a checkpoint or an fsync completes,
+//! `has_space` is false on a full disk, and `is_full_behind_gate` is true if apply waits for another shard and too many
+//! entries are already stored.
+//!
+//! An append has one of three purposes. `Replicate` carries entries, and `Heartbeat` carries none. `LogStart` says
+//! where the leader's log begins, so a conflict with it means that this member must pull a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +64,9 @@ impl<M: ApplyTarget> Consensus<M> {
             }
             Body::Vote { is_pre_vote: true, request, .. } => self.raft.pre_vote(request).await.ok().map(Answer::Voted),
             Body::Vote { is_pre_vote: false, overrides_lease, mut request } => {
-                // No read depends on a lease, so it does not matter which leader holds it.
+                // A member normally refuses votes during the *lease* after its leader's last message. openraft skips
+                // that if the request names this leader as the one that hands over, so name the present one. That is
+                // safe, because no read depends on a lease.
                 request.leadership_transfer_from = overrides_lease.then(|| self.metrics(|metrics| metrics.vote));
                 self.raft.vote(request).await.ok().map(Answer::Voted)
             }
@@ -105,6 +116,7 @@ impl<M: ApplyTarget> Consensus<M> {
 
         let prev = request.prev_log_id;
         let vote = request.vote;
+        // If openraft is too busy to answer a heartbeat soon, answer it here.
         let response = tokio::select! {
             biased;
             response = self.raft.append_entries(request) => response.ok()?,
@@ -112,7 +124,8 @@ impl<M: ApplyTarget> Consensus<M> {
         };
 
         match response {
-            // A leader must resign if the disks of a majority hang.
+            // A leader must resign if the disks of a majority hang. So a member whose fsync hangs stops answering
+            // heartbeats.
             Ok(_) if purpose == Purpose::Heartbeat && self.log.sync_wait() >= self.options().sync_wait_max() => None,
             Ok(_) => Some(Answer::Appended { number }),
             Err(AppendError::HigherVote(vote)) => Some(Answer::HigherVote(vote)),
@@ -162,7 +175,9 @@ impl<M: ApplyTarget> Consensus<M> {
         self.metrics(|metrics| metrics.vote == leader) && self.log.term().0 <= leader.leader_id.term
     }
 
-    /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes.
+    /// openraft assumes that committed entries match. That is false if a majority has lost acknowledged writes. Returns
+    /// an entry of the leader that is at or before this member's last committed LSN, but has a later term, and so must
+    /// be a different entry.
     fn contradicted_entry(&self, request: &AppendEntriesRequest<Types>) -> Option<LogId> {
         let (term, committed) = self.metrics(|metrics| (metrics.current_term, metrics.local_committed));
         // The log of a replaced leader may differ, and its request is refused anyway.

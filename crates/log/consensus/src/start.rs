@@ -8,6 +8,11 @@
 //! The *witness* is a small file outside the WAL, with a copy of the vote and the last acknowledged entry. The `target`
 //! applies the committed entries. In `StartMode::Follow`, the member never leads, and gets its entries from the bucket
 //! of another cluster.
+//!
+//! This file builds `Consensus` (`engine.rs`), which wraps openraft, the *engine*. `LogStore` gives openraft the WAL,
+//! and `Machine` gives it apply. A *checkpoint* is the applied state on disk, and the *hard state* is the WAL's file
+//! with the vote. `StartMode::Found` creates a group of one member if the log is empty. The `gate` can delay apply
+//! until another shard has caught up.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -142,6 +147,7 @@ impl<M: ApplyTarget> Consensus<M> {
     async fn lead_if_only_voter(&self) -> Result<(), Stopped> {
         if self.options().mode == StartMode::Follow {
             self.clock.follow_system();
+            // An append without entries tells openraft that the stored log is committed, so that it is applied.
             return self.append_committed(Vec::new()).await.map_err(|error| self.stopped(&error));
         }
 
@@ -153,7 +159,7 @@ impl<M: ApplyTarget> Consensus<M> {
         } else if self.is_only_voter() && self.reaches_floor(self.last_entry()) {
             // No other member can lead, so do not wait for an election timeout. But an old copy of a data shard's
             // replica can be from a time when it was alone. So the log must also reach the *floor*: the last entry of
-            // this shard to which shard 0 refers.
+            // this shard to which shard 0 refers. The argument `false` skips the pre-vote.
             self.raft.trigger().elect(false).await.map_err(|error| self.stopped(&error))?;
         } else {
             return Ok(());

@@ -6,6 +6,10 @@
 //! *reserve* holds the space for the checkpoint against other programs.
 //!
 //! The shards of a process share the disk. Each needs room for the checkpoints of all, and one keeps the reserve for all.
+//!
+//! A *checkpoint* writes the state and the records since the previous one from memory to their files. Those bytes are
+//! *pending*. The *proposer* is the shard's main task, which calls `DiskSpace`. The *index store* is the key-value
+//! store with all state other than records.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,9 +51,9 @@ pub struct DiskSpace {
 /// Decides which of the leader's entries a follower stores. The default value admits all.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// See [`crate::ShardControl::set_other_disk_full`].
+    /// Set on the leader while the shard needs another member whose disk is full. Records are then refused here too.
     pub is_other_full: AtomicBool,
-    /// See [`crate::ShardControl::set_dispensable`].
+    /// Whether a majority has space without this member. It may then fall behind instead of using up its margin.
     pub is_dispensable: AtomicBool,
     room: Mutex<Room>,
 }
@@ -72,6 +76,8 @@ impl Admission {
         let has_records = || commands.iter().copied().any(adds_records);
 
         let mut room = self.room.lock();
+        // Without any room, only small appends without records pass, and only if the shard needs this member. On a full
+        // disk with some margin left, only a dispensable member refuses, and only records.
         let is_admitted = match room.bytes {
             Some(0) => is_needed && bytes <= SMALL_APPEND_BYTES_MAX && !has_records(),
             _ => !room.is_full || is_needed || !has_records(),
@@ -82,7 +88,8 @@ impl Admission {
             room.bytes = room.bytes.map(|room| room.saturating_sub(2 * bytes));
             room.wants_reserve |= room.is_full && commands.iter().copied().any(frees_space);
         } else {
-            // No deletion can be committed before these entries are.
+            // No deletion can be committed before these entries are. So if the shard needs this member, the next
+            // measurement releases the reserve to make room for them.
             room.wants_reserve |= room.is_full && is_needed;
         }
         is_admitted
@@ -218,7 +225,8 @@ impl DiskSpace {
         let (Some(reserve), pending_bytes) = (&self.reserve, self.pending.total()) else { return false };
         let wanted = (pending_bytes / RESERVE_STEP_BYTES + 1 + u64::from(pending_bytes >= MIB)) * RESERVE_STEP_BYTES;
 
-        // A busy shard would need the space again soon.
+        // The reserve shrinks only if nothing is pending or the disk is short of space, because a busy shard would need
+        // it again soon.
         let kept = if pending_bytes == 0 || free_bytes < needed_bytes { wanted } else { self.reserved_bytes };
         if kept < self.reserved_bytes && reserve.set_len(kept).is_ok() {
             self.reserved_bytes = kept;

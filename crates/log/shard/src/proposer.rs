@@ -28,6 +28,12 @@
 //! A member has *caught up* when it leads, or has applied an entry that it has proposed after its start. In
 //! `StartMode::Follow`, the server is a read-only *follower of a bucket*: it applies the log that another cluster has
 //! uploaded.
+//!
+//! A *checkpoint* stores the applied state on disk, so that the log before it can be freed. `checkpoints` decides when
+//! one is due, and also has the WAL and the free disk `space`. `publisher` shows the status to the rest of the node.
+//! `work.queue` has the proposals that wait for an entry, and `work.flight` has the entries that are proposed, with
+//! their callers. A proposal's `replicas` is how many members must have it, if a majority is not enough. A member
+//! `is_alone` if its group has no other member.
 
 use std::sync::Arc;
 
@@ -182,6 +188,8 @@ impl Proposer {
             if timer.deadline() != wake_at {
                 timer.as_mut().reset(wake_at);
             }
+            // openraft's state also changes when a follower acknowledges an entry. Use each such change to answer the
+            // callers that wait for more replicas than a majority.
             let has_changed = |status: &Status| {
                 flight.answer_replicated(|lsn| consensus.replicas_of(lsn));
                 *status != seen
@@ -234,11 +242,14 @@ impl Proposer {
         let before = self.status;
         let led = self.leading_term();
         self.status = self.consensus.status()?;
+        // Apply advances with every entry, so that alone is not published here.
         if self.status != (Status { applied: self.status.applied, ..before }) {
             self.publisher.publish(&self.consensus, &self.status);
         }
 
         if led != self.leading_term() {
+            // The entries in flight get `Unknown`. Queued proposals stay for the next leader, unless they are fenced,
+            // or there is no other member that could lead.
             std::mem::take(&mut self.work.flight).abandon();
             let is_alone = self.status.is_alone;
             self.work.queue.refuse(&ProposeError::NotLeader, |queued| is_alone || queued.proposal.term.is_some());

@@ -3,6 +3,11 @@
 //! At a start, the WAL is rewritten with its intact entries. If that drops entries which the checkpoint lacks, another
 //! voter must exist that can send them again. Otherwise the start fails. A running shard already has the effect of its
 //! applied entries in memory, so it writes a checkpoint and then purges the damaged file.
+//!
+//! `Storage` (`storage.rs`) is the set of a shard's open files. Its key-value store `kv` has the last *checkpoint*, the
+//! applied state up to some entry. `check_continuity` fails if the WAL was *purged*, that is, freed at its start,
+//! beyond that entry. A `Salvage` is the plan of a rewrite, and its `loss` names the entries after the checkpoint that
+//! it cannot keep. `Self::salvage` makes such a plan, but fails if anything would be lost.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,6 +40,7 @@ impl Storage {
         let has_other_voter = witness.get().is_some();
 
         let damage = match open() {
+            // A WAL whose oldest file is missing opens without an error, but leaves a gap after the checkpoint.
             Ok((wal, _)) if has_other_voter && check_continuity(wal.purged().map(|(_, lsn)| lsn)).is_err() => None,
             Err(OpenError::Damage(damage)) => Some(damage),
             opened => return Ok(opened?),
@@ -48,6 +54,8 @@ impl Storage {
 
         let damage = damage.map_or("its oldest file is missing".to_owned(), |damage| damage.to_string());
         if let Some(loss) = salvage.loss {
+            // Record the loss durably before the rewrite makes the log look intact. The mark restricts this member's
+            // vote until it has the entries again.
             witness.update(|known| known.is_log_incomplete = true)?;
             witness.sync()?;
             tracing::warn!(%damage, lsn = loss.first.0, "the log is damaged; the leader will send it again from this LSN");
@@ -63,6 +71,8 @@ impl Storage {
 /// One attempt to remove the file with the damaged entry `lsn`. That succeeds once all entries of the file are applied.
 pub(crate) async fn purge_damage(consensus: Arc<Engine>, wal: Arc<Wal>, lsn: Lsn) -> Result<(), Stopped> {
     consensus.leave_damaged_file(lsn).await?;
+    // The default `ArchivedLog` keeps no entries for an archive. After a failure, pause before the proposer starts the
+    // next attempt.
     if purge(&consensus, &wal, &ArchivedLog::default()).await.is_err() || wal.damaged().is_some() {
         tokio::time::sleep(consensus.options().election_timeout).await;
     }

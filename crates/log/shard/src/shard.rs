@@ -3,6 +3,11 @@
 //! The node passes the open files and a state machine. The shard gets one thread with its own Tokio runtime, on which
 //! the proposer, consensus and apply all run. The resulting `Shard` has the channels to that thread: for proposals, for
 //! control, for the messages of other members, and for the status.
+//!
+//! The `Proposer` is the shard's main task, which combines the commands of writers into entries. `Consensus` replicates
+//! those with Raft, and the `Applier` passes them to the state machine. A *checkpoint* stores the applied state on
+//! disk, so that the log before it can be freed. Between checkpoints, the `Flusher` moves records from memory to their
+//! files. `Execution::Inline` runs the shard on the caller's runtime instead of a thread, for simulations.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -222,7 +227,7 @@ async fn begin(
     let checkpoint_bytes = options.checkpoint_wal_bytes;
     let flusher = Flusher::new(files, wal.sync_policy(), cluster.share.clone());
     // No records may be moved to partition files before the first checkpoint, because a repair of the log takes such
-    // files as proof that there was one.
+    // files as proof that there was one. `raft_meta` is `None` until there is a checkpoint.
     flusher.set_paused(raft_meta.is_none());
 
     let crash = Crash::default();

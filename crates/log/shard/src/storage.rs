@@ -7,6 +7,9 @@
 //!
 //! A *flush* moves records from memory to segments between checkpoints. The *witness* is a small file with the last
 //! entry that the member has acknowledged. It exists only while the shard has another voter.
+//!
+//! A *checkpoint* stores the applied state as of one entry of the log. The index store (`kv`) is a key-value store,
+//! which is divided into *spaces*. `recover_wal`, in `repair_log.rs`, opens the WAL and removes damage from it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -102,7 +105,8 @@ impl Storage {
 
     /// Like [`Self::open`], with an index store and a WAL that are already open.
     pub fn from_parts(disk: &Arc<dyn Disk>, dir: &Path, kv: Arc<Store>, wal: Wal) -> Result<Self, OpenStorageError> {
-        // First, because an index store that has lost a checkpoint would have the only copy of records truncated.
+        // Check this before the segments are truncated. If the index store has lost a checkpoint, its lengths are too
+        // short, and truncating would destroy the only copy of records that the WAL has purged.
         Self::check_continuity(Self::checkpoint_lsn(&kv)?, wal.purged().map(|(_, lsn)| lsn))?;
         let witness = Witness::open(Arc::clone(disk), Self::witness_path(dir))?;
         let files = Arc::new(Self::restore_partitions(disk, dir, &kv, witness.get().is_some())?);

@@ -11,6 +11,10 @@
 //!
 //! An *erasure* must remove the bytes of old entries from the disk, and a reused file would keep them. So it begins a
 //! new segment, and all earlier ones are removed instead of reused.
+//!
+//! A `Seq` is the number of a record in the WAL, and a segment is known by that of its first record, `first_seq`. A
+//! segment is *purged* when a checkpoint has made its entries unnecessary. To *poison* the log is to fail all further
+//! writes. The `Syncer` runs the fsyncs, and is told about removed files so that it no longer syncs them.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -54,10 +58,12 @@ pub(crate) struct Spares {
 struct SpareFilesState {
     ready: Vec<Spare>,
     next_number: u64,
+    /// The writer has asked for a spare.
     wanted: bool,
     making: bool,
     /// Segments to recycle, oldest first. If a rename fails, that segment and later ones wait until more are added.
     free: VecDeque<Arc<SegmentFile>>,
+    /// The oldest free segment could not be recycled, so it is not tried again until more are added.
     stuck: bool,
     /// A directory sync failed. It is unknown which names are durable, so no more are removed.
     broken: bool,
@@ -122,6 +128,7 @@ impl Spares {
     /// Removes all spares, and calls `begin` with a short file of zeros and its length. `begin` returns the number of the
     /// first record in that file. Earlier segments are never reused.
     pub(crate) fn begin_erasure(&self, begin: impl FnOnce(Spare, u64) -> Result<Seq, Failure>) -> Result<(), Failure> {
+        // Until the first record of the new file is known, no segment at all may be reused.
         let earlier = std::mem::replace(&mut self.state.lock().erase_before, Seq(u64::MAX));
         let bytes = self.segment_bytes.min(SHORT_SEGMENT_BYTES);
         let spare = self.remove_ready().and_then(|()| self.take(bytes));

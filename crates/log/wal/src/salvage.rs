@@ -13,6 +13,10 @@
 //!
 //! For example, the checkpoint ends at LSN 10. If the entries 7 and 8 are damaged, and 9 to 14 are intact, then 11 to
 //! 14 are kept and nothing is lost. If entry 12 is damaged, only 11 is kept, and the loss is 12 to 14.
+//!
+//! A *checkpoint* is the applied state on disk as of one entry. A *segment* is one file of the WAL. The checksums of
+//! its records depend on its `seed`, so that old records in a reused file are not valid. A *mark* is a record without
+//! content, which only confirms that the earlier ones are durable.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -244,6 +248,8 @@ impl Segment {
         let mut at = SEGMENT_HEADER_BYTES;
         while at + RECORD_HEADER_BYTES <= self.bytes {
             let window = reader.from(at, RECORD_HEADER_BYTES as usize)?;
+            // A record header has its sequence number at byte 16. Skip quickly to the next aligned place with a number
+            // that this segment can have.
             let candidates = window.windows(RECORD_HEADER_BYTES as usize).step_by(ALIGN as usize);
             at += candidates.take_while(|bytes| !numbers.contains(&u64_at(bytes, 16))).count() as u64 * ALIGN;
             let is_plausible =
@@ -298,6 +304,8 @@ impl Replay {
             return;
         }
         self.next_seq = Some(header.seq.next());
+        // `first` is the first LSN that the checkpoint lacks. An earlier entry is not needed, and only shows where the
+        // log ended at this point.
         let first = after(self.checkpoint);
         match (header.what, header.log_id) {
             (RecordType::Entry, Some(id)) if id.1 < first => self.ends_at(Some(id)),
@@ -315,6 +323,7 @@ impl Replay {
                         self.loss.is_none() && self.kept.get(previous).is_some_and(|kept| is_previous(kept.id))
                     }
                 };
+                // An intact entry can replace earlier ones after a truncation. Any loss among those no longer matters.
                 if follows {
                     self.kept.truncate(keep);
                     self.kept.push(IntactEntry { id, segment, at, header });

@@ -9,6 +9,11 @@
 //! A *spare* is a prepared file that can become the next segment. The *hard state* is Raft's term and vote. A *torn
 //! tail* is the fragment of a write that a crash has interrupted. An *erasure* removes the bytes of old entries from
 //! the disk, which a purge alone does not do, because files are reused.
+//!
+//! A *segment* is one file of the WAL. The `index` in memory says where each entry is. The `writer` appends *records*,
+//! which are entries or notes about a truncation or a purge, and numbers them with a `Seq`. The `syncer` runs the
+//! fsyncs, and `syncer.check` fails once any write or fsync has failed. A *checkpoint* is the shard's applied state on
+//! disk.
 
 mod verify;
 
@@ -82,6 +87,8 @@ impl Wal {
     ) -> Result<(Self, Recovered), OpenError> {
         let options = options.in_range();
         disk.create_dir_all(dir)?;
+        // A new segment can have a temporary name until its header is synced. Deal with the files that a crash has left
+        // in that state.
         provisional::settle(&*disk, dir)?;
         let listing = Listing::read(&*disk, dir)?;
         let saved = hard_state::load(&*disk, dir)?;
@@ -284,6 +291,8 @@ impl Wal {
     }
 
     fn purge(&self, mut writer: parking_lot::MutexGuard<'_, WalWriter>, through: (Term, Lsn)) -> Result<(), Failure> {
+        // The freed files may be reused only when recovery no longer needs them, so a callback of the sync thread hands
+        // them over.
         let free = writer.purge(through)?;
         let spares = self.spares.clone();
         let release = Box::new(move |result: Result<(), Failure>| {
@@ -422,6 +431,8 @@ impl Wal {
 
     fn finish_writing(&self) -> Result<(), Failure> {
         self.sync()?;
+        // A *mark* is an empty record which confirms that all earlier ones are durable. The next start can then tell
+        // damage in the last entries from a torn tail.
         if self.writer.lock().mark()? {
             self.sync()?;
         }

@@ -10,6 +10,9 @@
 //! A *segment* is one file. It begins in a *spare*, which is a file of zeros or old data that was prepared in advance,
 //! or else in a *provisional* file, which has a temporary name until its header is synced. A *mark* is a record without
 //! content, which only confirms that the earlier ones are durable.
+//!
+//! The `index` says in memory where each entry is. The `syncer` runs the fsyncs, and `syncer.fail` stops all further
+//! writes. `spares` prepares files in the background.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -76,8 +79,10 @@ pub(crate) struct WalContext {
 pub(crate) struct WalWriter {
     shared: WalContext,
     active: Arc<SegmentFile>,
+    /// The byte of the active segment at which the next record begins.
     at: u64,
     next_seq: Seq,
+    /// The checksum of the previous record.
     prev: u32,
     /// The last record is a mark.
     marked: bool,
@@ -154,6 +159,7 @@ impl WalWriter {
         if self.active.first_seq == first_seq { self.next_segment(0) } else { Ok(()) }
     }
 
+    /// Whether a prepared file of zeros is worth its cost: each append is synced, and the recent writes were small.
     fn wants_zeros(&self) -> bool {
         self.shared.policy == SyncPolicy::Always && self.small_writes >= RECENT_WRITES
     }
@@ -185,6 +191,7 @@ impl WalWriter {
         Ok(true)
     }
 
+    /// Writes a record that is not an entry. `apply` updates the index after the write has succeeded.
     fn control(&mut self, what: RecordType, log_id: Option<LogId>, apply: impl FnOnce()) -> Result<(), Failure> {
         if self.at + record_bytes(0) > self.active.capacity {
             self.next_segment(record_bytes(0))?;
@@ -377,7 +384,8 @@ fn begin_provisional(disk: &dyn Disk, dir: &Path, new: &NewSegment) -> Result<Ar
 /// A final name for a new segment.
 pub(crate) fn unused_path(disk: &dyn Disk, dir: &Path, first_lsn: Lsn, first_seq: Seq) -> Result<PathBuf, DiskError> {
     let short = segment_path(dir, first_lsn, None);
-    // In this order, because the sync thread renames the first to the second.
+    // The sync thread renames a provisional file to its final name. Checking the provisional name first therefore
+    // cannot miss both.
     let is_used = disk.exists(&provisional::path_of(&short))? || disk.exists(&short)?;
     Ok(if is_used { segment_path(dir, first_lsn, Some(first_seq)) } else { short })
 }

@@ -8,6 +8,11 @@
 //! Shard 0 is the log that all members have. A *data shard* is a further Raft group on three members, each of which has
 //! a *replica* of it. A *serving member* only answers queries, and never votes. `awaits_copies` is set when a member
 //! joins with an empty directory or loses a replica, until it is ready.
+//!
+//! `Local` (`local.rs`) is this member with all its shards. `main.shard` reads the state of shard 0, and its `catch_up`
+//! waits until that includes all acknowledged writes. `file` is the member's own file of facts that are not in the log.
+//! A `Description` is a member's answer about itself and its replicas. A member is *draining* while its replicas move
+//! away before its removal.
 
 use std::time::Duration;
 
@@ -81,6 +86,8 @@ impl Local {
                 descriptions.insert(member.id.node, described);
             }
 
+            // A working replica can be a moment behind. Ask such members again for up to `LAG_MAX`, before they count
+            // as a risk.
             asked.retain(|member| safety.is_lagging(member.id.node));
             if asked.is_empty() || Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + LAG_MAX) {
                 return (safety, descriptions);
@@ -133,6 +140,7 @@ impl Local {
     pub(crate) async fn require_lost(&self, shard: ShardId) -> Result<(), ChangeError> {
         let (safety, descriptions) = self.current_survey().await?;
         let mut replicas = descriptions.values().flatten().flat_map(|described| &described.replicas);
+        // A shard whose log contradicts shard 0 takes no writes, so it counts as lost even if a majority runs.
         let is_unusable = replicas.any(|replica| replica.shard == shard.0 && replica.contradicts_main_shard);
 
         match safety.running_majority(shard).filter(|_| !is_unusable) {

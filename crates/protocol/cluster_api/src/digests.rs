@@ -3,6 +3,11 @@
 //! The leader regularly proposes a command at which each member computes a *digest*, a hash of its state. This file
 //! then asks the other members for theirs, several times if they are behind. If a majority agrees on another digest, it
 //! returns their addresses, and the node restarts to pull a snapshot from one of them.
+//!
+//! `LocalShard` (`local_shard.rs`) is one shard on this member. `shard.watch_digest` has its latest digest, and
+//! `ask_description` asks another member for its state, which includes the latest digest there. Two digests can be
+//! compared only if they are of the same LSN and the same `program`. A *member port* is the address at which a member
+//! serves the others.
 
 use std::time::Duration;
 
@@ -37,6 +42,7 @@ impl LocalShard {
     }
 
     async fn compare(&self, digest: &Digest) -> Option<Vec<String>> {
+        // Reading the hashes of a digest can take long, so a blocking thread does it.
         let unread = digest.clone();
         let mut newer = self.shard.watch_digest();
         let own = tokio::task::spawn_blocking(move || to_wire(&unread)).await.ok()?;
@@ -45,6 +51,7 @@ impl LocalShard {
         let mut missing: Vec<_> = members.iter().filter(|member| member.id != self.member.id).collect();
         let mut others = Vec::new();
         for pause_ms in ASK_PAUSES_MS {
+            // Stop when a newer digest exists, because the others then no longer report this one.
             if missing.is_empty() || timeout(Duration::from_millis(pause_ms), newer.changed()).await.is_ok() {
                 break;
             }

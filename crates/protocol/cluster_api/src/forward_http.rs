@@ -1,6 +1,10 @@
 //! Carries an HTTP request from a follower to the leader, which runs the groups and the persistent subscriptions.
 //!
 //! The leader passes it directly to the handler, so a request is never forwarded twice. It is never repeated either.
+//!
+//! `Local` (`local.rs`) is this member with all its shards. `main` is shard 0, whose leader is meant here, and `routes`
+//! points back to `SharedRoutes`. The *member port* is where members call each other. A `ForwardedRequest` includes the
+//! identity of its client, who has signed in on the follower.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +56,7 @@ impl SharedRoutes {
         let opened = main.network.credentials().open(&address, main.shard.id(), ToMember::http(message)).await;
         let mut stream = opened.map_err(|error| Problem::unavailable(format!("cannot reach the leader: {error}")))?;
 
+        // The leader may have run the request by now, so any later failure is reported as an unknown outcome.
         let answer = stream.receive().await.map_err(|_| ProposeError::Unknown)?;
         let head: ResponseHead = serde_json::from_str(&answer.head).map_err(|_| ProposeError::Unknown)?;
         Ok(head.with_body(answer.body.into()))

@@ -12,6 +12,11 @@
 //! a replica of each data shard, and a member that is stuck would never learn that it can delete one. So it reports its
 //! replicas, each with the *incarnation* that identifies that copy, and the leader answers with those that are
 //! obsolete.
+//!
+//! `Local` (`local.rs`) is this member, with shard 0 in `main` and its `replicas` of *data shards*, which are further
+//! Raft groups for records. `LocalShard` is one of these shards. Its `control` passes the marks to the code that
+//! accepts or refuses entries. The `shard_map` is shard 0's list of data shards, with the plan and the last reported
+//! voters of each. A *standby* is a member in a second region that does not vote.
 
 use daybook_command::{MemberId, MemberStatus, Role};
 use daybook_membership::{ReplicaAction, replica_action};
@@ -45,7 +50,8 @@ impl LocalShard {
         self.shard.status().borrow().is_disk_full && others.all(|(_, other)| other.in_sync && !other.is_disk_full)
     }
 
-    /// Completes the `reports` that the leader has received from `members`. A new leader does not know yet who is in sync.
+    /// On the leader, marks the dispensable members in `reports`, and leaves in each report only the replicas to
+    /// delete. A new leader does not know yet who is in sync, and assumes that all are.
     pub(crate) fn judge_full_members(&self, members: &[MemberStatus], reports: &mut [Report], is_new_leader: bool) {
         let voters = members.iter().filter(|member| member.role == Role::Voter);
         let voters: Vec<_> = voters.map(|member| member.id.node).collect();
@@ -74,6 +80,7 @@ impl LocalShard {
         // A follower forwards records, and receives the leader's refusal.
         let leads = self.shard.leads().is_some();
         let full = reports.iter().find(|report| leads && report.node != own && stops_records(report));
+        // The setter returns the previous value, so this is logged only when the refusals begin.
         if let (false, Some(full)) = (self.control.set_other_disk_full(full.is_some()), full) {
             tracing::error!(
                 node = full.node,

@@ -2,6 +2,10 @@
 //!
 //! A client can be connected to any member, but sources run only on the leader. A follower sends the request over the
 //! member port, as JSON, and the leader calls its own source.
+//!
+//! A *source* copies changes from another system into topics. `Local` (`local.rs`) is this member: `main` is shard 0,
+//! whose leader is meant here, and `sources` is set once they have started. The *member port* is where members call
+//! each other.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -42,6 +46,8 @@ impl LeaderSources {
         let local = self.0.upgrade().ok_or_else(|| unavailable("this member is stopping"))?;
         let request = serde_json::to_string(&request).map_err(unavailable)?;
 
+        // Both branches drop `local` before they wait for the answer, so that a long wait does not keep a stopping
+        // member alive.
         let answer = if local.store.shard().follows() {
             let address = local.main.leader_address().ok_or_else(|| unavailable("the cluster has no leader"))?;
             let call = ToMember::source(request);

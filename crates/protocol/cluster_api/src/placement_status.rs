@@ -3,6 +3,10 @@
 //! The option `members` restricts a table, a view, an index or a sink to the members with a label. Only the SQL process
 //! knows the result, so this file asks it, with a short timeout. The user sees only the relations that it has a right
 //! to see.
+//!
+//! `Local` (`local.rs`) is this member. `main.shard` reads the state of shard 0, which has the SQL definitions, and
+//! `views` reaches the SQL process once that has started. A `PlacedCopy` is one relation or sink on one member. Its
+//! `topic` is set for a table, and names the topic with its records.
 
 use std::time::Duration;
 
@@ -52,6 +56,8 @@ impl Local {
         let own = if is_sink { Resource::sink(&copy.definition) } else { Resource::view(&copy.definition) };
         let Some(topic) = &copy.topic else { return identity.describes(own) };
 
+        // The same records have up to three names in access rules: the table, its topic, and for a topic of events the
+        // category of its streams. A rule that denies any of them hides the row.
         let has_streams = self.main.shard.catalog().topic(topic).is_some_and(|topic| topic.settings.streams);
         let category = if has_streams && !topic.starts_with('_') { Resource::category(topic) } else { own };
         let names = [own, Resource::topic(topic), category];

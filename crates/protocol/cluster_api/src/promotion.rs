@@ -7,6 +7,12 @@
 //! A *standby* is a member in a second region that receives all shards, but does not vote. Its shards receive their
 //! logs separately, and refer to each other: shard 0 assigns the offsets of the batches in a data shard. A [`Prefix`]
 //! is the part of the history for which a standby has all of them.
+//!
+//! `Local` (`local.rs`) is this member, and `main.shard` reads the state of shard 0. A member has `listeners` once it
+//! serves clients. `follower` is set only on a server that follows the bucket of another cluster. A *serving member*
+//! only answers queries. A *switchover* moves the votes to another region while both run. `ask_standby`
+//! (`questions.rs`) asks one standby for its prefix, or tells it to begin. Without `primary_is_stopped`, the command
+//! only shows what a promotion would keep.
 
 mod bucket_log;
 mod fence;
@@ -39,7 +45,8 @@ impl Local {
     }
 
     async fn plan_or_promote(&self, request: &PromoteRequest) -> Result<PromotionReport, ChangeError> {
-        // The checkpoint alone can have older users and roles than this member has known.
+        // A restarted standby applies its log again up to `replays_to`. Until then it may authorize this request by
+        // older users and roles than it once knew.
         let replays_to = self.main.shard.status().borrow().replays_to;
         if self.main.shard.applied() < replays_to && self.info().listeners.is_none() {
             return Err(Retry("this member is still applying its log; try again when it is ready".to_owned()));
@@ -67,6 +74,8 @@ impl Local {
         }
 
         self.require_only_region(&primary, &nodes).await?;
+        // The standbys are compared by their own logs. Only the chosen one then downloads the later entries from the
+        // bucket.
         let candidates =
             join_all(nodes.iter().map(|node| self.ask_standby(*node, Question::Prefix { with_bucket: false }))).await;
         let best = Prefix::best(candidates.into_iter().collect::<Result<_, _>>()?);
@@ -91,8 +100,10 @@ impl Local {
             let replica = main.replica(shard)?.handle;
             let order = main.order_progress(shard)?;
 
-            // The two fit if the data shard has carried out only decisions that shard 0 has made, and has the entry to
-            // which shard 0 refers. Both shards continue, so the smaller side of each comparison is read first.
+            // Shard 0 makes a numbered *decision* about each batch of a data shard, which the data shard then carries
+            // out. The two fit if the data shard has carried out (`placed`) only decisions that shard 0 has made
+            // (`decided`), and has the entry to which shard 0 refers (`at`). Both shards continue, so the smaller side
+            // of each comparison is read first.
             let placed = replica.stage_progress().borrow().placed;
             let needed = *order.borrow();
             Some(placed <= needed.decided && needed.at <= replica.applied())

@@ -9,6 +9,12 @@
 //! knows which records should exist. Its *recovery plan* is what a replica must do to agree with shard 0 again, and
 //! yields the lost offsets. The *floor* of elections is the last entry of the data shard to which shard 0 refers. A
 //! *standby* has a replica that never votes.
+//!
+//! `Local` (`local.rs`) is this member, and `main.shard` reads and writes shard 0. Its `ShardInfo` about a data shard
+//! has the last `report` of that shard's leader, with the voters. `LocalShard` is one replica, and `repairs.index` is
+//! the key-value store with its last checkpoint. A log is *incomplete* if damage may have removed entries, which the
+//! *witness*, a small file beside the WAL, records. `ordered` is the next batch to which shard 0 would assign offsets.
+//! If that changes meanwhile, the command is refused, because the loss would differ.
 
 use std::collections::BTreeSet;
 use std::io::{self, Error};
@@ -152,6 +158,7 @@ impl Local {
                 .await
                 .ok()?
         };
+        // Ignore the answer of another replica on that node than the one that shard 0 has recorded.
         (answer.error.is_some() || answer.member == id.to_u64()).then_some((id.node, answer))
     }
 }
@@ -166,6 +173,8 @@ impl LocalShard {
         let checkpoint = Storage::checkpoint_id(&kv).map_err(Error::other)?;
         let mut state = ShardState::restore(&kv).map_err(Error::other)?;
         let entries = Replay::entries_after(&wal, checkpoint)?;
+        // The replica keeps running. If it has written a checkpoint meanwhile, the state and the entries above may not
+        // fit together.
         if Storage::checkpoint_id(&kv).map_err(Error::other)? != checkpoint {
             return Err(changed());
         }

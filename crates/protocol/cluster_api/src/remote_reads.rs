@@ -2,6 +2,11 @@
 //! but queries, views and consumers can be on any.
 //!
 //! Connections are reused, because a view asks again for every few entries. Each carries one read at a time.
+//!
+//! A *data shard* is a further Raft group beside shard 0, and a partition is *spread* if such a group stores its
+//! records. `Local` (`local.rs`) is this member. `main.shard` reads shard 0, whose `shard_map` has the last `report` of
+//! each data shard, with its leader and the members that are in sync. `SnapshotPart` is the general message for bytes
+//! or an error, and has nothing to do with snapshots here.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak, mpsc};
@@ -73,6 +78,7 @@ impl RemoteReader {
 }
 
 impl RemoteReplicas for RemoteReader {
+    /// Blocks the calling thread, while a task on the runtime makes the request.
     fn read(&self, node: NodeId, shard: ShardId, read: &ReplicaRead) -> io::Result<ReplicaAnswer> {
         let local = self.local.upgrade().ok_or_else(|| io::Error::other("this member is stopping"))?;
         let new_pool = || Arc::new(Pool { turns: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() });
@@ -151,6 +157,7 @@ impl Local {
         let map = self.main.shard.shard_map().borrow().clone();
         let own = self.main.member.id.node;
         let reports = map.shards.values().filter_map(|info| info.report.as_ref());
+        // If this member has a replica that is in sync, it knows the sizes itself.
         let leaders: BTreeSet<_> =
             reports.filter(|report| !report.in_sync.contains(&own)).map(|report| report.leader.node).collect();
 

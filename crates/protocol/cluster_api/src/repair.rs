@@ -6,6 +6,10 @@
 //!
 //! If no intact copy fits a segment, or if the *index store* with all other state is damaged, the member must replace
 //! its whole state with a snapshot. This file then sets `needs_snapshot`.
+//!
+//! `LocalShard` (`local_shard.rs`) is one shard on this member. `shard.files()` has its segments and the reports of
+//! their damage, and `snapshots.tier` is the bucket. `files.reconstruct` rebuilds a segment from its intact batches and
+//! those of the other copies. `paced` applies the rate limit of transfers.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -137,6 +141,8 @@ impl LocalShard {
                 match self.reconstruct(report).await {
                     Ok(bytes_replaced) => {
                         if bytes_replaced > 0 {
+                            // The copied batches may contain data that this member had already erased. This flag tells
+                            // the erasure about them.
                             self.shard.set_foreign_batches(true);
                         }
                         metrics::counter!("daybook_segment_repairs_total").increment(1);

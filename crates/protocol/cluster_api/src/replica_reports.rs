@@ -3,6 +3,10 @@
 //!
 //! The leader needs them to place a replica only where it fits, and to see whether a move makes progress. Measuring
 //! visits all files, so it runs in the background, and less often if there are many.
+//!
+//! A *data shard* is a further Raft group that stores records, and a *replica* is one member's copy of it. `Local`
+//! (`local.rs`) is this member, with shard 0 in `main`. Its `replicas` include closed ones, for which `open` returns
+//! `None`. The directory with the extension `incoming` has a snapshot that a replica is receiving.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -7,6 +7,11 @@
 //! A member's progress of compaction is reported, because the shard may forget an aborted transaction only when every
 //! member has removed its records. `follow_full_members` acts on the leader's decision whether the shard can do without
 //! a member whose disk is full.
+//!
+//! `LocalShard` (`local_shard.rs`) is one shard on this member. `shard` reads its state, and `set_member_reports` makes
+//! the reports visible to the rest of the node. `reports` has what this member has received as the leader. `LagHistory`
+//! remembers when the leader applied which entry, and so converts a member's LSN into its lag in time.
+//! `judge_full_members` (`full_disks.rs`) adds the leader's decisions to the reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +48,7 @@ pub struct ReceivedReports {
 type NodeReport<'a> = &'a (dyn Fn() -> Report + Sync);
 
 impl LocalShard {
+    /// Reports to each leader in turn, until the shard stops. A single node waits here.
     pub(crate) async fn exchange_reports(&self, of_node: NodeReport<'_>) {
         let mut status = self.shard.status();
         let mut failures = 0;
@@ -110,6 +116,7 @@ impl LocalShard {
             *sender = Some(report.node);
 
             let Some(mut members) = self.receive_report(Some(report)) else { return Ok(()) };
+            // Only the leader needs the progress of compaction, so it is not sent back.
             members.iter_mut().for_each(|report| report.compacted.clear());
             stream.send(&Reports { members }).await?;
         }
@@ -178,6 +185,8 @@ impl LocalShard {
         }
     }
 
+    /// How far each compacted partition is compacted. Only those with aborted transactions are listed, because only
+    /// they need the report.
     fn compacted(&self) -> Vec<CompactedPartition> {
         let report = |id: PartitionId| {
             let offset = self.shard.files().get(id)?.compacted_to().0;

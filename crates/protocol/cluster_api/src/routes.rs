@@ -2,6 +2,11 @@
 //! a member, creating data shards, a switchover and others.
 //!
 //! Any member accepts them, and passes a change on to the leader. They never reveal the cluster's secret.
+//!
+//! `Cluster` passes a change to the leader, and its `local` is this member, with shard 0 in `main`. A *data shard* is a
+//! further Raft group that stores the records of some partitions. A *standby* is a member in a second region that does
+//! not vote. A *switchover* moves the votes to that region while both run, and a *promotion* does so after the first is
+//! lost. A member has *caught up* when it has applied all that was committed at its start.
 
 use std::ops::Range;
 use std::sync::Arc;

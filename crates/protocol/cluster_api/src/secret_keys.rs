@@ -4,6 +4,11 @@
 //! The keys must not be in the log, so replication does not deliver them. Instead, a member asks the others whenever it
 //! has no key, or a definition needs one that it lacks. That one rule covers a join, a replaced disk, a deleted file, and
 //! a key that an operator gives to only one member.
+//!
+//! `Local` (`local.rs`) is this member, and `main.shard` reads shard 0, which has the SQL definitions. Its
+//! `secret_keys` come from the operator's `configured_file` or from `secrets.key` in the data directory. For the
+//! transfer, they are encrypted with the *cluster's secret*, with which members prove themselves to each other. There
+//! are two such secrets while it is being changed, so the answer has one copy for each.
 
 use std::collections::BTreeSet;
 use std::io;

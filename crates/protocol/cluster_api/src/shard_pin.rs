@@ -3,6 +3,11 @@
 //! It chooses a replica, on this member or another one, and *pins* a checkpoint there, which keeps it readable. It then
 //! carries the requests of the backup to that replica. The log after the checkpoint is kept and can be read too,
 //! because the backup needs the data shard at exactly the entry that shard 0 expects.
+//!
+//! A *data shard* is a further Raft group that stores records, and a *checkpoint* is its state on disk as of one entry.
+//! `Local` (`local.rs`) is this member. In `main.shard`, which is shard 0, it finds the last `report` of the data shard
+//! with its voters. `LocalShard` is one replica: its `pins` answer requests for files, and `control.hold_log` keeps its
+//! log from being purged.
 
 use std::io;
 use std::ops::Range;
@@ -76,6 +81,7 @@ impl Local {
         };
 
         let mut pinned = ShardPin { pin, lsn: Lsn(0), holder };
+        // Requests and answers have the same type. In the request, the 0 has no meaning.
         let Kind::PinnedLsn(lsn) = pinned.ask(Kind::PinnedLsn(0)).await? else {
             return Err(PeerError::Protocol.into());
         };

@@ -5,6 +5,11 @@
 //!
 //! A *data shard* is a Raft group that stores the records of some partitions on three members. On its leader, the
 //! *stager* takes new batches. It refuses to start if the logs of the data shard and of shard 0 contradict each other.
+//!
+//! `Local` (`local.rs`) is this member, with shard 0 in `main`. Its `replicas` include closed ones, for which `open`
+//! returns `None`. `ShardInfo` is shard 0's record of a data shard, with the `wanted` members and the leader's last
+//! `report`. `Safety` compares the members' answers with that record. A partition's `placement` names its data shard. A
+//! shard is *abandoned* if an operator has given up its records.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -124,7 +129,7 @@ fn row(id: ShardId, info: &ShardInfo, descriptions: &Descriptions, safety: &Safe
     let is_in_sync =
         |node: NodeId| if leader.is_some() { safety.is_in_sync(id, node) } else { replica_on(node).is_ok() };
     let in_sync = report.iter().flat_map(|report| &report.in_sync).filter(|node| is_in_sync(**node));
-    // An absent replica is the cause, if the others wait for a leader.
+    // Report an absent replica first. The problem of the others may only be that they wait for a leader because of it.
     let absent = wanted().filter(|node| replica_on(*node).is_err());
 
     ShardRow {

@@ -6,6 +6,12 @@
 //!
 //! The sender *pins* a checkpoint, which keeps it readable during the transfer. The *index store* is the part of it
 //! with all state other than records. The `tier` is the bucket, whose segments need not be copied.
+//!
+//! A *checkpoint* is a shard's state on disk as of one entry, and a *snapshot* is a copy of it for another member.
+//! `LocalShard` (`local_shard.rs`) is one shard on this member. In its status, `snapshot_needed` means that the leader
+//! no longer has its next entry, and `is_waiting_for_space` that it has refused entries because its disk is full.
+//! `repairs.needs_snapshot` is set after damage that nothing else can repair. `control.hold_log` keeps the log from
+//! being purged until the result is dropped. A *member port* is the address at which a member serves the others.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -178,6 +184,8 @@ impl LocalShard {
     /// `None` if the shard must be closed for [`SnapshotTarget::pull_in_place`].
     pub async fn pull_when_needed(&self) -> Option<Lsn> {
         let mut status = self.shard.status();
+        // Whether the incoming directory may have the files of an unfinished pull, also from before a restart. They are
+        // removed if the member catches up without them.
         let mut may_have_files = true;
         let mut is_unusable = self.repairs.needs_snapshot.subscribe();
         let is_behind = |status: &ShardStatus| status.snapshot_needed.is_some() || status.is_waiting_for_space;
@@ -230,6 +238,8 @@ impl LocalShard {
                 );
             }
             let from = self.network.address_of(&needed.from);
+            // If only this member is full, the others do not need it, and a larger state would only use up its last
+            // space. Any snapshot of the leader is recent enough, so the lowest LSN is 0.
             let mode = if self.is_only_full_member() { Mode::Shrink } else { Mode::Beside };
             return self.snapshots.attempt(&from, Lsn(0), mode, self.network.credentials()).await;
         }
@@ -245,6 +255,8 @@ impl LocalShard {
         let mut addresses = self.peer_addresses();
         let leader = self.leader_address();
         addresses.sort_by_key(|address| Some(address) == leader.as_ref());
+        // The snapshot can be older than what this member has applied. So it must reach this member's own checkpoint,
+        // and the log from there on is kept, to be applied again.
         let hold = (!addresses.is_empty()).then(|| self.control.hold_log());
         let checkpoint = self.shard.status().borrow().checkpoint;
 

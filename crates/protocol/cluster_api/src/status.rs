@@ -5,6 +5,12 @@
 //!
 //! A *shard* is one replicated log with the state that is built from it. The main shard has the metadata, and *data
 //! shards* have the records of further topics. A *standby* is a member in a second region that does not vote.
+//!
+//! `Local` (`local.rs`) is this member, with shard 0 in `main`, its own addresses and version in `info`, and its own
+//! `file` of facts outside the log. `LocalShard` is one of its shards. A `Description` is a member's answer about
+//! itself. `survey` (`can_stop.rs`) collects those, and also returns a `Safety`, which judges whether each shard can do
+//! without a member. `follower` is set only on a server that follows the bucket of another cluster. A *serving* member
+//! only answers queries.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //! Each member normally computes its own. But if retention has removed the input, a new member cannot, and needs the
 //! state of another one. The view decides when, and from which member. This file has both ends of the transfer, which
 //! sends the state as *pages* of entries at a limited rate.
+//!
+//! `Local` (`local.rs`) is this member. `views` reaches its views once they have started, and `dump` returns the pages
+//! of one. `main` is shard 0, whose `paced` waits for the rate limit. An empty page marks the end, both between members
+//! and in the channel to the view.
 
 use std::sync::Weak;
 
@@ -77,6 +81,8 @@ impl Local {
             self.main.network.credentials().open(&address, self.main.shard.id(), ToMember::view(name)).await?;
         loop {
             match receive(&mut stream).await? {
+                // The copied state can be ahead of this member's log. So apply all acknowledged entries before
+                // reporting the end.
                 Kind::Data(page) if page.is_empty() => return Ok(self.main.shard.catch_up().await?),
                 Kind::Data(page) => pages.send(Ok(page)).await.map_err(|_| TransferError::Cancelled)?,
                 _ => return Err(PeerError::Protocol.into()),

@@ -3,6 +3,10 @@
 //! The other members may have restarted at new addresses, as pods do. So it resolves the names in `cluster.join` again,
 //! and introduces itself there. After several election timeouts, it also marks itself as *isolated*. That ends its
 //! subscriptions, whose clients would otherwise wait here although another member has new data.
+//!
+//! `Local` (`local.rs`) is this member, and `main` is shard 0, whose leader is meant here. `network.identify` asks a
+//! node who it is. Its answer is not needed, because the handshake of that call already tells the other side this
+//! member's address.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,6 +54,7 @@ impl Local {
         loop {
             let resolved = lookup_host(address).await.into_iter().flatten().take(ADDRESSES_PER_NAME_MAX);
             let mut targets: BTreeSet<String> = resolved.map(|address| address.to_string()).collect();
+            // If the name has only one address, calling the name below is enough.
             if targets.len() == 1 {
                 targets.clear();
             }

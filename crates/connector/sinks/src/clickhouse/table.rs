@@ -10,6 +10,10 @@
 //! of the input is renamed, it keeps its old name here, and the new name becomes an `ALIAS` column. The table
 //! `daybook_sinks` stores for each target which sink owns it, and its *position*, which says how far that sink has
 //! written.
+//!
+//! `TargetSpec` describes the sink: its options, its columns and its key. The sink either keeps one row for each key
+//! (*upserts*), or *appends* rows. `ColumnIds` maps the ids of the input's columns to their names. `Cells` reads the
+//! values of one Arrow column, and an `Encoding` writes them as one ClickHouse type.
 
 use std::collections::BTreeMap;
 
@@ -110,6 +114,8 @@ impl ClickHouseTable {
         let query = format!("SELECT sink FROM {} FINAL WHERE target = {target}", positions.quoted());
         let owner = client.select::<(String,)>(query).await?.pop().map(|(name,)| name);
         let found = table.definition().await?;
+        // A sink of upserts deletes the rows that its input lacks. `check_owner` therefore refuses a table with rows
+        // that this sink does not own, unless the option `overwrite` is set.
         let has_rows = async { if found.is_some() { table.has_rows().await } else { Ok(false) } };
         check_owner(spec, &table.quoted(), owner.as_deref(), has_rows).await?;
 
@@ -120,9 +126,11 @@ impl ClickHouseTable {
         };
 
         let fields = spec.schema.fields();
+        // Empty arrays are enough here, because only the types of the columns are needed.
         let cells = fields.iter().map(|field| Cells::of(field, &new_empty_array(field.data_type())));
         let cells: Vec<_> = cells.collect::<Result<_, _>>().map_err(TargetError::invalid)?;
 
+        // Only appends need the third column, the origin, which is their key.
         let (own, key) = match spec.mode {
             SinkMode::Upsert => (&OWN_COLUMNS[..2], spec.key.iter().map(|&at| fields[at].name().as_str()).collect()),
             SinkMode::Append => (&OWN_COLUMNS[..], vec![ORIGIN]),
@@ -249,13 +257,18 @@ impl Named<'_> {
         let (old_aliases, columns): (Vec<_>, Vec<_>) =
             self.columns().await?.into_iter().partition(|column| column.comment == ALIAS_COMMENT);
         let existing = columns.iter().map(|column| column.name.clone()).collect();
+        // `stored` has the names that the table's comment records, and `present` those that the input has now.
+        // `checked` keeps only the recorded names that are still true of the table.
         let mut ids = stored.clone().checked(&existing, &present);
 
         let key =
             Vec::from_iter(columns.iter().filter(|column| column.is_in_sorting_key != 0).map(|column| &*column.name));
+        // A key column cannot be renamed, so `keep_names` gives it its old name in `spec`. `aliases` maps each new name
+        // to that old one, such as `customer_id` to `id`.
         let aliases = keep_names(spec, &ids, &key).ok_or_else(|| self.key_is_fixed())?;
         let wanted = ColumnIds::of(spec).expect("other names have the same ids");
-        // The name of an alias must become free too.
+        // Plan for the input's own names, so that another column which has the name of an alias moves away. Then drop
+        // the renames of the key columns themselves.
         let mut renames = ids.renames_to(&present, &existing);
         renames.retain(|rename| aliases.get(&rename.to) != Some(&rename.from));
         if renames.iter().any(|rename| key.contains(&rename.from.as_str())) {

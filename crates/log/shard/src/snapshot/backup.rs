@@ -10,6 +10,11 @@
 //! The *index store* is the key-value store with all state other than records. It is saved as *pages*, which are lists
 //! of its entries. The server *pins* a checkpoint to keep it readable during the transfer. A *data shard* is a further
 //! log with the records of some partitions.
+//!
+//! A *checkpoint* is a shard's state on disk as of one entry: its index store and the segment files that this lists. A
+//! `Receiver` (`pull.rs`) fetches both from the server. The *attachment* is one further file: the state of the
+//! materialized views, or for a data shard its log after the checkpoint. The *manifest* has the hashes of all files.
+//! `seal` adds a format version and a checksum to some bytes, and `unseal` checks them.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
@@ -97,6 +102,8 @@ impl Backup {
             Manifest::read(previous)?.check_successor(origin, pins, dir)?;
         }
 
+        // Keep the directories in which an interrupted update has left segment files, so that those need not be sent
+        // again.
         let incoming = dir.join(INCOMING_DIR);
         let mut kept: Vec<_> = pins.data_shards.iter().map(|(shard, _)| shard_dir(&incoming, *shard)).collect();
         kept.push(incoming.join(daybook_segment::PARTITIONS_DIR));
@@ -119,6 +126,7 @@ impl Backup {
                 .write(&to)?;
         }
 
+        // Dropping the receiver releases the pin, which is no longer needed.
         let transferred = receiver.transferred;
         drop(receiver);
         Manifest { data_shards: pins.data_shards.iter().map(|(shard, _)| *shard).collect(), ..manifest }
@@ -186,6 +194,7 @@ impl Backup {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), SnapshotError> {
         let files = partitions.files();
+        // A hash after those of the partition files belongs to the attachment.
         if let Some(hash) = self.manifest.hashes.get(files.len()) {
             let file = OpenFile::read_only(&self.dir.join(self.attachment))?;
             if file.hash(0..file.bytes()?, None)? != *hash {

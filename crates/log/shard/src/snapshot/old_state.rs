@@ -11,6 +11,9 @@
 //!
 //! The *index store* is the key-value store with all state other than records. `missing_index` is the size of the new
 //! one if there was no room to store it, and otherwise 0.
+//!
+//! `pull.rs` calls these methods. `files` lists the segment files of the snapshot, and `to` is the new directory. A
+//! *margin* is the space that must stay free afterwards. An old file is *obsolete* if the snapshot cannot use it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -94,11 +97,14 @@ impl OldState<'_> {
     pub(crate) fn require_fit(&self, files: &[WantedFile], to: &Path, missing_index: u64) -> Result<(), SnapshotError> {
         let demand = self.demand(files, to, missing_index)?;
         let free = (self.free_bytes)();
+        // The snapshot shrinks the state if it frees more than it adds. If it must do so and does not, `needed` is
+        // reported above `free`, so that the caller sees a shortage and pauses.
         let shrinks = demand.obsolete >= demand.missing + MIB;
         if self.must_shrink && !shrinks {
             let needed = demand.missing.saturating_sub(demand.obsolete) + MARGIN_BYTES;
             return Err(SnapshotError::NoRoom { needed: needed.max(free + MIB), free });
         }
+        // The simple case: everything fits beside the old state, with the full margin.
         if missing_index == 0 && demand.missing + demand.extended + MARGIN_BYTES <= free {
             return Ok(());
         }
@@ -132,6 +138,7 @@ impl OldState<'_> {
         }
 
         tracing::info!(bytes = demand.obsolete, "deleting the old segments that the snapshot does not contain");
+        // The hard links of an earlier transfer from this member would keep the deleted segments on the disk.
         remove(&self.dir.join(PINS_DIR))?;
         for (path, _) in self.obsolete_files(files)? {
             remove(&path)?;

@@ -9,6 +9,11 @@
 //! The *index store* is the key-value store with all state other than records. It is sent in *pages*, which are lists
 //! of its entries. A segment that has moved to the bucket leaves a *chunk list* on the disk, which names the objects
 //! with its bytes. A *data shard* is a further log, whose pin a backup reads through the pin of shard 0.
+//!
+//! A *checkpoint* is a shard's state on disk as of one entry: its index store, and the segment files that this lists.
+//! The store is divided into *spaces*. `Space::Meta` has single values such as the checkpoint's LSN, and
+//! `Space::Partitions` has the files and their lengths. Requests name a file by its index in that list. `seal` adds a
+//! format version and a checksum to an answer.
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -194,6 +199,8 @@ impl Pins {
         let _ = pin.used.try_send(());
         let answer = match request {
             Request::NextPage { of_views, number } => return pin.advance(of_views, number),
+            // `NextPage` has answered only with the last key and a digest of the page. The receiver now sends the
+            // hashes of the entries that it already has, and gets the differences.
             Request::Patch { key, hashes } => {
                 let entries = std::mem::take(&mut pin.page);
                 drop(pinned);
@@ -211,6 +218,8 @@ impl Pins {
             }
             Request::KeepAlive => Vec::new(),
             Request::Log => return Err(DecodeError::Malformed.into()),
+            // The range `0..1` serves only to look up the path. An empty answer means that the file itself is on this
+            // disk.
             Request::ChunkList { file } => match pin.path(file, &(0..1), 1)? {
                 path if path.exists() => Vec::new(),
                 path => fs::read(chunk_list_path(&path)).map_err(cannot(Verb::Read, &path))?,

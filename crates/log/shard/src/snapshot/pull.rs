@@ -7,6 +7,11 @@
 //! The *index store* is the key-value store with all state other than records. The sender has *pinned* the checkpoint,
 //! so that it stays readable. A segment that has moved to the bucket leaves a *chunk list* on the disk, which names the
 //! objects with its bytes. The *old state* is the shard directory that a snapshot replaces.
+//!
+//! A *checkpoint* is a shard's state on disk as of one entry. `Partitions` is its list of segment files with their
+//! lengths, and requests name a file by its `number` in that list. The *growing* files are those of each partition's
+//! last segment, which are always copied. `pages` (in another file) receives the index store in lists of entries. `ask`
+//! sends one request, and `unseal` checks the version and the checksum of its answer.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -142,6 +147,7 @@ impl<'a> Receiver<'a> {
         let mut meta = Meta::new();
         let mut bytes: u64 = 0;
         let mut partitions = Partitions::default();
+        // `false` selects the index store instead of the views. No earlier copy is offered, so all entries are sent.
         self.pages(false, std::iter::empty(), |entries| {
             let page_bytes = INDEX_COPIES * entries.iter().map(Entry::bytes).sum::<usize>() as u64;
             let entries = index_entries(entries)?;
@@ -163,7 +169,8 @@ impl<'a> Receiver<'a> {
         Ok((partitions, if store.is_some() { 0 } else { bytes.max(1) }))
     }
 
-    /// Finds the old files that can be linked, and makes sure that the others fit.
+    /// Finds the old files that can be linked, and makes sure that the others fit. `missing_index` is the size of the
+    /// index store if it could not be stored, and otherwise 0.
     fn prepare(
         &mut self,
         old: &OldState<'_>,
@@ -258,6 +265,8 @@ impl<'a> Receiver<'a> {
         Ok(!list.is_empty())
     }
 
+    /// Completes the file at `path` to `bytes`, and returns its hash. It starts from what an earlier attempt has left
+    /// there, or else from the matching start of `local`.
     fn file(
         &mut self,
         number: u64,
@@ -272,6 +281,8 @@ impl<'a> Receiver<'a> {
             (None, Some(local)) if reuse == Reuse::Link => {
                 let equal = self.compare(number, bytes, &local, &mut hash, None)?;
                 create_parent(path)?;
+                // If only a part of the local file matches, it must be copied. Truncating a link would damage the
+                // previous backup.
                 if equal < local.bytes()? || fs::hard_link(&local.path, path).is_err() {
                     local.hash(0..equal, Some(&OpenFile::writable(path, 0)?))?;
                 }

@@ -3,6 +3,12 @@
 //! Most entries are never read again, so damage would otherwise be noticed only at the next start or when a follower
 //! needs them. The scrub, which is the periodic check of all files, therefore reads them here. The WAL remembers a
 //! damaged file until the shard has written a checkpoint and purged it.
+//!
+//! These are methods of `Wal` (`wal.rs`). A *segment* is one of its files, and is known by `first_seq`, the number of
+//! its first record. `index` says where each entry is, and a `Run` is a range of consecutive entries in one segment.
+//! `damage` has the newest damaged segment and the entry that could not be read. `spares` reuses purged files, which it
+//! must not do with a damaged one. The *hard state* is the file with Raft's vote, of which memory has a copy. `inspect`
+//! checks the header of a segment.
 
 use std::sync::Arc;
 
@@ -86,7 +92,8 @@ impl Wal {
 
     /// Opens a segment by its name, as the next start will. The open file does not show that it was removed or replaced.
     fn reopen(&self, segment: &SegmentFile) -> Result<Arc<dyn DiskFile>, DiskError> {
-        // In this order, because the sync thread renames the first to the second.
+        // A new segment can still have a temporary name, which the sync thread replaces with the final one. Trying the
+        // temporary name first therefore cannot miss both.
         self.disk.open(&provisional::path_of(&segment.path)).or_else(|_| self.disk.open(&segment.path))
     }
 

@@ -11,6 +11,10 @@
 //!
 //! In a *promotion*, a member of a second region takes over after the first region is lost, and begins a new history. A
 //! member that has missed it is *fenced*: the others refuse it until it has adopted that history.
+//!
+//! The caller runs `greet`, and the listener runs `admit`. The messages are `Hello`, `Challenge`, `Proof` and
+//! `Welcome`, which has the decision. An *open join* is a request to join without the secret, which only a listener on
+//! loopback can allow.
 
 use std::fmt;
 use std::time::Duration;
@@ -151,6 +155,8 @@ impl Credentials {
         let welcome: Welcome = stream.receive().await?;
         let is_genuine = self.secret.is_none()
             || self.secrets().any(|secret| secret.verify(welcome.admission, &hello, &challenge, &welcome.mac));
+        // The caller acts on these four decisions, so they count only with a valid proof. A stranger could otherwise
+        // tell it that it was removed or fenced.
         match welcome.admission() {
             Admission::Accepted | Admission::Removed | Admission::Duplicate | Admission::CallerFenced
                 if !is_genuine =>
@@ -194,6 +200,7 @@ impl Credentials {
         let mac = shared.map(|secret| secret.sign(admission.into(), &signed, &challenge)).unwrap_or_default();
         stream.send(&Welcome { admission: admission.into(), mac }).await?;
         outcome(admission)?;
+        // Large messages are allowed only now, so that a stranger cannot make this side buffer them.
         if has_secret {
             stream.message_bytes_max = MESSAGE_BYTES_MAX;
         }

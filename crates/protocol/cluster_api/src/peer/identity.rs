@@ -5,6 +5,11 @@
 //! calls its previous address. If the earlier process still answers there, the new one is refused.
 //!
 //! The same request, `identify`, also lets a node find out who is behind an address.
+//!
+//! This file extends three types. `Credentials` (`handshake.rs`) is what this node presents when it calls, including
+//! its random `process` number. `Network` (`network.rs`) has those credentials for one shard. `Acceptor`
+//! (`listener.rs`) serves incoming connections, and its `host` answers from this node's log whether a member was
+//! removed, and which address it had.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! Each connection begins with a handshake that proves the cluster's secret. Messages of Raft then go directly to their
 //! shard. All other requests go to the `Host`, which is the running member, or an empty node that waits to form a
 //! cluster.
+//!
+//! A connection carries one gRPC call, whose stream has the handshake, then one request, and then its answers.
+//! `Acceptor::judge` (`identity.rs`) refuses a removed member, and a second process with the identity of a running one.
+//! A *promotion* is the takeover by a second region, about which even a caller with only the secret may ask.
 
 use std::io;
 use std::net::SocketAddr;
@@ -145,6 +149,7 @@ impl Acceptor {
         let mut session = pin!(self.serve_call(calls, &remote));
         let result = tokio::select! {
             result = &mut session => {
+                // Keep the connection running, so that the caller can read what is still queued for it.
                 let _ = timeout(if result.is_ok() { ANSWER_READ_TIMEOUT } else { REFUSAL_READ_TIMEOUT }, connection).await;
                 result
             }

@@ -3,6 +3,9 @@
 //!
 //! Sending never blocks. Messages are dropped when a queue is full or a connection fails; consensus repeats them.
 //! Shards do not share connections, so the entries of shard 0 never wait in a queue behind the records of a data shard.
+//!
+//! Shard 0 (`main`) is the Raft group of all members, and a *data shard* is a further group on some of them. `Inbound`
+//! passes received messages to the consensus of one shard.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -165,6 +168,8 @@ impl NetworkInner {
                 self.send_all(shard, stream, &address, first, &mut queue).await
             };
             let Err(error) = sent.await else { continue };
+            // The announced address has failed, so use the recorded one next. The queued messages are dropped, because
+            // consensus repeats what it still needs.
             self.announced.lock().retain(|id, announced| *id != member.node || *announced != address);
             while queue.try_recv().is_ok() {}
             if lane == Lane::Control {

@@ -8,6 +8,13 @@
 //! A *timeline* is one branch of the history, and each promotion begins a new one. A member of an earlier timeline is
 //! *fenced*. `Remembered` is the content of the member's own file, with the addresses of the other members. The
 //! *baseline* describes the state at the promotion, so that a fenced member can find the writes that only it has.
+//!
+//! A *standby* is a member of the second region, and does not vote. A *switchover* moves the votes there while both
+//! regions run. `Remembered::standbys` has the members that could be promoted without this one, and `timeline_change`
+//! the step that this member has reached on its way to a new timeline. `Credentials::promotions` has the ids of the
+//! promotions that it knows, and `fenced_by` gets the address of a member with a later one. `Local` (`local.rs`) is the
+//! running member, with shard 0 in `main` and the member's file in `file`. An *erasure* removes personal data, so it
+//! must be repeated on the new timeline.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,6 +53,8 @@ pub struct Later {
 pub async fn find_later_timeline(port: PeerPort, credentials: &Credentials, remembered: &Remembered) -> Option<Later> {
     let network = Network::new(credentials.without_member(), ShardId(0), Handle::current());
     let (deciding, decided) = oneshot::channel::<()>();
+    // Answer as a node without an identity, and require the secret (`true`). The port closes when `ask` ends and drops
+    // `deciding`.
     let answer = port.run(network, Arc::new(EmptyNode(Vec::new())), true, async { decided.await.unwrap_or(()) });
 
     let ask = async {
@@ -147,7 +156,7 @@ impl Local {
             let _ = timeout(CHECK_INTERVAL, fenced_by.changed()).await;
         }
 
-        // The answer to the operator is still being sent.
+        // A promotion was requested on this member. Let the answer reach the operator before the restart.
         sleep(CHECK_INTERVAL).await;
     }
 
@@ -161,6 +170,8 @@ impl Local {
         // A member of a lost region has no listeners until it has returned.
         let has_served = |node: &NodeId| infos.get(*node).is_some_and(|info| info.listeners.is_some());
         let others = roles.nodes().filter(|node| may_vote && *node != own && roles.role(*node) != NodeRole::Serving);
+        // `near` has the members of this region, and `far` those of others. Without any of the latter, no promotion is
+        // possible, and a start need not wait.
         let (near, far): (Vec<_>, _) =
             others.filter(has_served).partition(|node| roles.region(*node) == roles.region(own));
 

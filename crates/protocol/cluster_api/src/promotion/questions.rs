@@ -7,6 +7,12 @@
 //! A [`Prefix`] describes the part of the history that a standby can keep: the last entry of shard 0 for which its data
 //! shards have all batches. Its `gaps` are the data shards that do not fit that entry. The *baseline* describes the
 //! state at the promotion. A *timeline* is the branch of history that a promotion begins.
+//!
+//! A *standby* is a member in a second region that receives all shards, but does not vote. A *data shard* is a further
+//! Raft group that stores batches of records, whose offsets shard 0 decides. `Local` (`local.rs`) is this member, with
+//! shard 0 in `main`, its data shards in `replicas`, and its own `file` of facts outside the log. `LocalShard` is one
+//! shard, and `repairs.index` is the key-value store with its last checkpoint. A `BucketLog` has later entries that the
+//! lost region has uploaded to the bucket. An *erasure* removes personal data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
@@ -128,6 +134,8 @@ impl Local {
             )));
         }
 
+        // Promotions are compared by their ids, which begin with the time. So the new one must be later than the last,
+        // even if this clock is behind.
         let earliest = self.main.shard.timelines().current_branch().map_or(0, |branch| branch.began.0) + 1;
         let id = PromotionId::new(TimestampMs(RealClock.now_ms().max(earliest)), prefix.node);
         let data = self.main.snapshots.data_dir.clone();
@@ -182,6 +190,8 @@ impl LocalShard {
         later.extend(self.shard.id(), checkpoint, &mut entries);
         prefix.extend(&mut state, &entries, applied, &ends)?;
 
+        // The shard keeps running. If it has written a checkpoint meanwhile, the state and the entries above may not
+        // fit together.
         if Storage::checkpoint_id(&kv).map_err(Error::other)? != checkpoint {
             return Err(changed());
         }
@@ -193,7 +203,8 @@ impl LocalShard {
         Ok(prefix)
     }
 
-    /// `None` if this replica is empty.
+    /// Where the log of this data shard ends, and how many of shard 0's decisions about batches it has carried out
+    /// (`placed`). `None` if this replica is empty.
     fn end(&self, later: &BucketLog) -> Option<ReplicaEnd> {
         let wal = self.wal.upgrade()?;
         let placed = self.shard.stage_progress().borrow().placed;
