@@ -4,6 +4,9 @@
 //!
 //! `transport` unwraps a request, `messages` decodes it, `rows` writes each span or log record as JSON, `batches` groups
 //! the rows by partition, and `receiver` appends them.
+//!
+//! `OtlpReceiver` (`otlp/receiver.rs`) handles one export in `respond`, for both transports. This file declares its
+//! routes, and names the topics: `otel_spans` and `otel_logs` by default.
 
 mod batches;
 mod error_code;
@@ -63,7 +66,8 @@ impl Signal {
             receiver.respond(self, &client, request).await
         };
 
-        // The listener's own refusals are problem documents.
+        // Each status has two possible bodies: OTLP's error from the handler, or a problem document if the listener has
+        // refused the request before it.
         let mut http = Route::post(path, summary, rights).parameters(PREFIX).accepts::<Value>(JSON);
         for status in [400, 403, 409, 413, 415, 429, 503] {
             http = http.returns::<Value>(status, JSON).returns::<Value>(status, Problem::MEDIA_TYPE);

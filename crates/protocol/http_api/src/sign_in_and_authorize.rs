@@ -10,6 +10,10 @@
 //! - A member is *outdated* when it has served reads without a leader for too long. Rights may have been revoked
 //!   meanwhile, so it then serves only the public routes and those *for operators*, which show or repair the cluster.
 //! - The *action* of a route is the name under which its requests are recorded in the audit topic.
+//!
+//! `Site::access` checks credentials, and returns the caller's `Identity`. A *session* is the sign-in of a browser,
+//! which a cookie names. `check_origin` refuses a request from a page of another origin. A route with
+//! `Permission::ByHandler` checks the rights itself.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -213,6 +217,8 @@ impl Admission {
         self.count_connection(&caller)?;
         self.remote.signed_in();
         self.has_signed_in.store(true, Ordering::Relaxed);
+        // Without credentials or TLS, a hostile page could reach this port through a DNS name of its own. So the `Host`
+        // header must be an allowed one.
         if caller.is_anonymous() && !self.remote.is_encrypted {
             self.site.hosts.check(&request)?;
         }

@@ -2,6 +2,10 @@
 //!
 //! A name is authorized before it is looked up, so a denial does not show whether it exists. Denials of named resources
 //! are audited. Resources that are only left out of a list are not.
+//!
+//! `Caller` (`broker.rs`) is the client of one request, and its `identity` is the signed-in user. `identity.allows`
+//! only evaluates the rules. `identity.deny` writes the audit record of a denial, and returns its error. A `Refusal` is
+//! a Kafka error code with a message.
 
 use std::fmt::Display;
 

@@ -12,6 +12,11 @@
 //! The *main shard* is the Raft log that all members have. A partition is *spread* if a *data shard*, a further Raft
 //! group on three members, stores its records. A *serving member* only answers queries. A *standby* is a member in a
 //! second region, and gets a vote only in a *switchover* to that region.
+//!
+//! A `ShardHandle` reads the state of the main shard. Its `shard_map` has the last `report` of each data shard, with
+//! the leader and the voters. `follows` means that this member has others and does not lead, and `catch_up` waits until
+//! it has applied all acknowledged writes. `serves_without_leader` is the case of the standby above. `Arrival` says at
+//! which listener the client has connected, which decides the addresses that it is given.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -180,6 +185,7 @@ impl Cluster {
     fn keep_lost_coordinators(&mut self, shard: &ShardHandle) {
         let candidates = self.replicas.iter().copied().chain(self.unlisted_standbys.iter().map(|standby| standby.node));
         let lost: BTreeSet<_> = candidates.filter(|node| self.endpoint(*node).is_none()).collect();
+        // If the cluster knows no transactional id, no producer can be waiting in this way.
         if lost.is_empty() || shard.inspect_transactions(|all| all.after(None).next().is_none()) {
             return;
         }

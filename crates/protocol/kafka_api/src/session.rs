@@ -7,6 +7,11 @@
 //!
 //! A connection that only sends small Produce requests can move to the thread that writes the log. See
 //! `session/thread_choice.rs`.
+//!
+//! In a request's `head`, `row` describes its API. `End` is the reason for closing the connection. `checker` validates
+//! batches, and `pipeline` remembers recent Produce errors, by which later ones are adjusted. `delayed` keeps a late
+//! transactional request from affecting the producer's next transaction, and can demand that the connection is closed.
+//! `busy` is the processing time that counts against the client's quota.
 
 mod end;
 mod sign_in;
@@ -192,6 +197,8 @@ impl Session {
             return self.handle_bare_message(&request).await;
         }
         let shard = self.broker.shards.of_whole_request();
+        // Without a leader, this member's metadata and access rules may be old. A client keeps using a broker for as
+        // long as it answers, so close the connection to make it try another.
         if shard.is_outdated() || !shard.finds_leader().await {
             self.drain().await?;
             return Err(End::NoLeader);
@@ -209,6 +216,7 @@ impl Session {
                 }
 
                 if head.row.api == ApiKey::Produce {
+                    // The bytes count as in flight until `answer_produced` releases them.
                     self.hold(bytes);
                     self.produce(head, body, bytes, read_at).await
                 } else {
@@ -251,7 +259,8 @@ impl Session {
         let busy = decoding + busy + std::mem::take(&mut checker.thread_time);
         self.checker = checker;
 
-        // After a refusal, the producer's next batch on this connection could overtake its first one.
+        // The check needed a leader and found none. Close the connection instead of refusing the request, because the
+        // producer's next batch on it could otherwise overtake the refused one.
         let Ok(mut waiting) = waiting else {
             self.drain().await?;
             return Err(End::NoLeader);

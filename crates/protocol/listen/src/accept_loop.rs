@@ -5,6 +5,9 @@
 //! error. At shutdown, the port closes first, and the open connections get some time to finish.
 //!
 //! A connection is *pending* until its client has signed in.
+//!
+//! Each connection also needs a `DescriptorPermit`, which is its part of the process's limit on open files. `Callers`
+//! says whether a listener serves clients, end users or other members, and selects the share of that limit.
 
 use std::future::poll_fn;
 use std::io;
@@ -215,6 +218,8 @@ impl OpenConnections {
         };
 
         let mut descriptor = DescriptorPermit::acquire(self.callers);
+        // Close the oldest pending connection if there are too many. When the new one would otherwise be refused, a few
+        // are already too many.
         let pending_max = if descriptor.is_err() || self.is_full() {
             PENDING_KEPT
         } else {
@@ -246,6 +251,7 @@ impl OpenConnections {
     /// `None` if the address of `peer` has too many connections without a sign-in.
     fn count_pending(&self, stream: &TcpStream, peer: SocketAddr) -> Option<Arc<PendingPermit>> {
         let transport = &self.port.transport;
+        // Many clients share the address of a trusted proxy or of this machine, so those addresses have no limit.
         let is_exempt =
             transport.proxies.include(peer.ip()) || stream.local_addr().is_ok_and(|own| own.ip() == peer.ip());
         let count_max =

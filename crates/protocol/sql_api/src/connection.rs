@@ -124,7 +124,8 @@ fn admit(shared: &SqlListenerContext, identity: Identity, client: &Client) -> Re
     let connections_max = options.connections_max.saturating_sub(reserved).max(1);
 
     let user = identity.name().to_owned();
-    // A token names its own user.
+    // The session shows the user who has signed in. With a token, that can differ from the name in the startup message,
+    // which is used only for an anonymous client.
     let shown = if identity.is_anonymous() { &client.user } else { &user };
     let session = shared.sql.session(identity, shown, &client.database, &client.application);
     session.admit()?;
@@ -211,6 +212,7 @@ where
         for (name, value) in client.settings {
             self.set(&name, &value).await?;
         }
+        // The startup settings become those to which `RESET` and `DISCARD ALL` return.
         self.session.keep_settings();
         self.output.push(&PgWireBackendMessage::Authentication(Authentication::Ok))?;
         self.report_settings()?;
@@ -229,6 +231,7 @@ where
         let name =
             name.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect::<Vec<_>>().join(".");
         let text = format!("SET {name} = '{}'", value.replace('\'', "''"));
+        // The client has not written this statement, so `uncounted` keeps it out of `pg_stat_statements`.
         for statement in self.session.parse(&text)? {
             match self.guard.run(self.session.execute(&statement.uncounted(), Vec::new())).await? {
                 Err(error) if error.sqlstate == UNKNOWN_SETTING => {
@@ -243,6 +246,8 @@ where
     async fn converse(&mut self) -> Result<Infallible, End> {
         loop {
             let message = self.next().await?;
+            // Check before each message that the sign-in is still valid, and that this member has not been without a
+            // leader for too long to know that.
             if !matches!(message, PgWireFrontendMessage::Terminate(_)) {
                 self.session.admit().map_err(|error| End::Refused { error })?;
             }
@@ -324,6 +329,8 @@ where
         }
     }
 
+    /// Commits the implicit transaction of the statements since the last Sync. A transaction that began with `BEGIN`
+    /// stays open.
     pub(crate) async fn end_pipeline(&mut self) -> Result<(), Failure> {
         if self.session.transaction_state() == TransactionState::Open {
             self.guard.begin();

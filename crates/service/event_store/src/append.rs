@@ -11,6 +11,12 @@
 //! 4. Its outcome becomes [`Appended`] or an [`AppendError`].
 //!
 //! A deletion is an append too, of an event that records it.
+//!
+//! These are methods of `EventStore` (`store.rs`). Its `shard` proposes commands to the log and reads the applied
+//! state. `restricted_caller` is the client whose rights must be checked, if there is one. *Apply* is the step in which
+//! each member runs a committed command. A *position* is the number of an event among all events, and a *version* its
+//! number in its stream. Each stream has a *metadata stream*, whose events set its limits or delete it softly. The
+//! `checks` of an append are its streams with their expectations, and its `payloads` are its events.
 
 mod check;
 
@@ -248,7 +254,9 @@ impl EventStore {
                 let checks = |expected| vec![(stream.clone(), expected), (metadata.clone(), Expected::Any)];
                 let payloads = [(Some(&metadata), Payload::Event(&event))];
                 if expected == Expected::Any {
-                    // Here, "any" excludes a stream that was never written. No single expectation expresses that.
+                    // For a deletion, "any" excludes a stream that was never written, and no single expectation
+                    // expresses that. So try `Exists` first. If that fails only because the stream is already deleted,
+                    // repeat it with `Any`.
                     let is_deleted = |conflict: &Conflict| matches!(conflict.actual, StreamState::SoftDeleted(_));
                     match self.commit(checks(Expected::Exists), None, &payloads).await {
                         Err(AppendError::Conflict(conflicts)) if conflicts.iter().all(is_deleted) => {}
@@ -381,6 +389,8 @@ impl EventStore {
         matched: Option<Position>,
         applied: Applied<Result<EventsAppended, EventsRefusal>>,
     ) -> Result<Appended, AppendError> {
+        // If `narrow` has found a match, it has replaced the condition with one that any event matches. So report the
+        // position that it found, and not the one from apply.
         let appended = applied.answer.map_err(|refusal| match (refusal, matched) {
             (EventsRefusal::ConditionFailed { .. }, Some(position)) => AppendError::ConditionFailed { position },
             (refusal, _) => self.refused(refusal, &checks),

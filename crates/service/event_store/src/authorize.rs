@@ -5,6 +5,11 @@
 //!
 //! The *category* of the stream `order-17` is `order`, which is normally also the name of its topic. Streams that
 //! cannot have a topic of their category are in *shared* topics, and there the category comes from the stream's name.
+//!
+//! `EventStore` (`store.rs`) has an optional `caller`, the client for which it acts. A *restricted* caller is one that
+//! is not an administrator. The shared topics are `_standalone`, for names without a category, and `_streams`, for
+//! UUIDs and for categories that are not valid topic names. `$streams` is a computed stream with one *link* to each
+//! stream. A *metadata stream* has the settings of another stream, which `described` returns.
 
 use daybook_auth::{Denied, Identity, Operation};
 use daybook_record::event::{OTHER_STREAMS_TOPIC, STANDALONE_TOPIC, StreamName, is_shared_topic};
@@ -79,6 +84,7 @@ impl EventStore {
 
     /// Calls `decide` with the category and the topic of `scope`.
     pub fn with_names<T>(&self, scope: EventScope<'_>, decide: impl FnOnce(&str, &str) -> T) -> T {
+        // A link in `$streams` shows the name of a stream, so the rules of that stream apply to it.
         let listed = if let EventScope::Event(event) = scope { listed_stream(event) } else { None };
         match listed.as_ref().map_or(scope, EventScope::Stream) {
             EventScope::Stream(stream) if is_stream_of_streams(stream) => decide(ALL, ALL),

@@ -6,6 +6,11 @@
 //!
 //! The types and tags at a position never change. A range without a match therefore never gets one, and the condition
 //! can start after it. Apply still makes the decision.
+//!
+//! `EventStore` (`store.rs`) calls `narrow` before it proposes an append. A *position* is the number of an event among
+//! all events, and `end` is that of the next one. `shard.streams()` is the index, which lists the positions for each
+//! type and each tag, called *terms*. An event matches a condition if it matches any of its `items`. An item with a tag
+//! and a further term needs the intersection of such lists.
 
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_types::Position;
@@ -38,7 +43,8 @@ impl EventStore {
             match tokio::task::spawn_blocking(move || shard.streams().last_match(&asked)).await {
                 Ok(Ok(None)) => condition.after = end.0.checked_sub(1).map(Position),
                 Ok(Ok(Some(position))) => {
-                    // Any event matches this. The append is still proposed, because it may be a retry.
+                    // The condition has failed, but the append may be a retry, which apply must recognize. So it is
+                    // still proposed, with an empty condition that any event matches and that needs no search.
                     *condition = AppendCondition { items: Vec::new(), after: None };
                     return Ok(Some(position));
                 }

@@ -8,6 +8,12 @@
 //! The *position* of an event is its number among all events, and its *version* is its number in its stream. The
 //! *category* of the stream `order-17` is `order`. An event is *hidden* if its stream was deleted or truncated, but its
 //! record still exists.
+//!
+//! These are methods of `EventStore` (`store.rs`). `shard.streams()` is the stream index, which gives the partition and
+//! the offset of each position (`Located`), and has the positions from `memory_from` on in memory. `read_records`
+//! (`read_attempt.rs`) chooses a thread by the `DiskUse`, and passes a `ReadAttempt`, whose `pick` loads a record. A
+//! *shared* topic has the streams of many categories. A *metadata stream* has the settings of the stream that
+//! `described` returns, and is not listed.
 
 use daybook_auth::{Denied, Operation};
 use daybook_handle::{Located, Order, PickedRecord, report_invalid};
@@ -303,6 +309,8 @@ impl EventStore {
             Direction::Forwards => Order::Ascending,
             Direction::Backwards => Order::Descending,
         };
+        // The index can find the candidates only if each item of the query names a type or a tag. An item without
+        // either matches all events.
         let is_narrow = !filter.query.items.is_empty()
             && filter.query.items.iter().all(|item| !item.types.is_empty() || !item.tags.is_empty());
         if !is_narrow && topics.is_none() {
@@ -315,6 +323,7 @@ impl EventStore {
         let Some(from) = from else { return Ok(Vec::new()) };
         if let Some(topics) = topics.filter(|_| !is_narrow) {
             let Some(nearest) = index.nearest_in(topics, from, order)? else { return Ok(Vec::new()) };
+            // In descending order, `located` begins before the given position.
             let start = if order == Order::Ascending { nearest } else { nearest.next() };
             return Ok(index.located(start, order, limit)?);
         }

@@ -7,6 +7,10 @@
 //! 1. On the caller's thread, if the records are in memory.
 //! 2. On a blocking thread, which may read files.
 //! 3. On one of the few threads for large decompressions. If this budget is exhausted too, the page ends early.
+//!
+//! `EventStore` (`store.rs`) calls `read_records` for each page of events. A `RecordPicker` loads single records from
+//! the `shard`, and is *exhausted* when it has decoded its limit of bytes. `scan_step` pauses after a read that has
+//! competed with the log for the disk.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +80,8 @@ impl EventStore {
             }
         }
 
-        // A scan pauses only here, because producers need the decoding threads too.
+        // A scan pauses for writers only in this attempt. The third one uses a decoding thread, which producers need
+        // too, so it must not pause.
         let blocking = self.run_blocking(move |store| {
             let read = || attempt(store, BLOCKING_BYTES_MAX, None);
             let result = if disk_use == DiskUse::Scan { scan_step(read) } else { read() };

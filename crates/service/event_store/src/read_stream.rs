@@ -10,6 +10,12 @@
 //! The index keeps its recent changes in memory, and the rest on disk in the *index store*. `InMemory::Changed` has the
 //! present state of a stream, with the locations of its versions from `from` on. For an `Unchanged` stream, the state
 //! must come from the cache or the disk. A `ReadAttempt` loads records within the budget of one thread.
+//!
+//! These are methods of `EventStore` (`store.rs`). `shard.streams()` is the index, and its `Stream` is the state of one
+//! stream: `first()` is the first version that is not hidden, and `next` the one after the last. The `cache` has
+//! recently read streams and events. A cached stream is valid while the `epoch` of the index store is the same. A
+//! cached event is checked against `Removals`, which says what retention and rewrites had removed from its partition.
+//! `$streams` (`is_stream_of_streams`) is a computed stream that lists all others.
 
 use std::ops::Range;
 
@@ -48,6 +54,7 @@ struct PageRead {
     direction: Direction,
     /// The versions that are still to be read.
     left: Range<u64>,
+    /// Events from before this time have exceeded the maximum age of the stream, and are omitted.
     oldest: Option<TimestampMs>,
     removals: Removals,
     events: Vec<Recorded>,
@@ -88,6 +95,7 @@ impl EventStore {
         if page.is_complete() {
             return Ok(page.finish());
         }
+        // Some of the remaining locations are only in the index store, so even finding them needs a blocking thread.
         if page.left.start < located_from.0 {
             return self.read_records(DiskUse::Lookup, move |store, attempt| page.clone().load(store, attempt)).await;
         }
@@ -155,6 +163,7 @@ impl EventStore {
                 None => return Ok(None),
             },
         };
+        // To learn whether retention has removed the first event, its location is needed, and that is not in memory.
         if stream.first() < located_from && !self.is_known_to_have_first(topic, &stream) {
             return Ok(None);
         }
@@ -201,7 +210,9 @@ impl EventStore {
         Ok(LookedUp { topic, id: stream.map(|stream| stream.id), info: StreamInfo::of(name.clone(), stream, first) })
     }
 
-    /// Whether it is certain without the index that retention has removed no readable event of the stream.
+    /// Whether it is certain without the index that retention has removed no readable event of the stream. That is so
+    /// if the stream has no readable event, if its partition still starts at offset 0, or if its first event is validly
+    /// cached.
     fn is_known_to_have_first(&self, topic: TopicId, stream: &Stream) -> bool {
         stream.first() >= stream.next
             || stream.last.as_ref().is_none_or(|last| self.start_of(topic, last) == Offset(0))

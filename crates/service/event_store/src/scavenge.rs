@@ -14,6 +14,11 @@
 //! The *index store* is the key-value store with the stream index. A sink or a view *holds* the events that it has not
 //! read, and the `RemovalGuard` knows these readers. `Takeover` waits for the checkpoint that installs rewritten
 //! segments in place of the old ones.
+//!
+//! `EventStore` is defined in `store.rs`, and its `shard` reads the applied state. A *checkpoint* writes the state and
+//! the records from memory to their files. `storage` lets a run request one, and replace the WAL and the index store. A
+//! view *retracts* an event when it removes the event's effect from its result. It must read the event for that, so a
+//! hidden event stays until then. `Pace` limits the rate, and `stop.look` and `stop.sleep` fail if the run must stop.
 
 mod erasure;
 mod filter;
@@ -174,6 +179,8 @@ impl EventStore {
         self.start_run(true)
     }
 
+    /// Starts a run on its own thread. With `is_origin`, the run also writes the request for the other members, and
+    /// waits for them.
     fn start_run(&self, is_origin: bool) -> Result<ScavengeReport, StartScavengeError> {
         let shard = match self.shard.leads() {
             // The proposals of a run are valid under any leader.
@@ -348,6 +355,7 @@ impl Run {
         let scavenger = Arc::clone(&self.store.scavenger);
         let storage = scavenger.storage.get().map(Box::as_ref);
         storage.map_or(Ok(()), |storage| storage.checkpoint(&self.runtime)).map_err(ScavengeError::Files)?;
+        // A topic whose stream index is still being built is skipped, so the run then does not count as complete.
         let is_indexing = *self.store.shard.streams().building().borrow();
         self.every_topic()?;
         self.takeover.wait()?;
@@ -381,6 +389,8 @@ impl Run {
         let ids = topics.iter().flat_map(|topic| topic.partition_ids());
         let ends = Vec::from_iter(ids.filter_map(|id| Some((id, shard.partition(id)?.end_offset))));
         let guard = &self.store.scavenger.guard;
+        // While the time is in doubt, the value 0 lets no event expire. The two short waits give views and sinks a
+        // chance to release the events that they hold.
         self.first_time = TimestampMs(shard.clock().trusted_ms().unwrap_or(0));
         self.runtime.block_on(guard.wait_for_expiries(topics.iter().map(|topic| topic.id).collect(), self.first_time));
         self.runtime.block_on(guard.wait_for_readers(shard, &ends));
@@ -465,6 +475,8 @@ impl Run {
         }
     }
 
+    /// How far the views of `topic` have retracted hidden events, or `None` if no view reads it. The *cut* is that
+    /// point, as a time and an offset for each partition.
     fn view_position(&self, topic: TopicId, now: TimestampMs) -> Option<ViewPosition> {
         let cut = self.store.scavenger.guard.retracted_up_to(&self.store.shard, topic, now)?;
         let mut ends = self.first_ends.iter().filter(|(id, _)| id.topic == topic);

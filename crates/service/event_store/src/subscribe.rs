@@ -2,6 +2,11 @@
 //!
 //! Live events have no separate code path: a subscription always reads from the log and waits at its end. A slow
 //! subscriber therefore lags but is never dropped.
+//!
+//! `EventStore` (`store.rs`) provides the reads. `$all` is the sequence of all events, in which each has a *position*.
+//! A *version* is the number of an event in its stream. A *checkpoint* here is KurrentDB's message that tells a
+//! filtering subscriber how far the scan has come, so that it can resume there. A filter `is_open` if every event
+//! passes. `shard.isolated` resolves when this member has had no leader for some time.
 
 use std::collections::VecDeque;
 
@@ -117,7 +122,7 @@ impl Subscription {
                 tokio::select! {
                     biased;
                     () = self.change.changed() => {}
-                    // The next read reports it.
+                    // The caller has lost the right to read. The next read fails with that error.
                     () = self.store.read_revoked(scope) => {}
                     () = self.store.shard.isolated() => {
                         self.is_over = true;

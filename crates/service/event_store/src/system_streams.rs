@@ -5,6 +5,12 @@
 //! `$streams` is not stored. A read builds its links from the index, and the version of a link is the position of its event.
 //! KurrentDB has further system streams, such as `$category-order`. A subscription to one of them would wait permanently,
 //! so reading such a name is an error unless a client has written that stream.
+//!
+//! These are methods of `EventStore` (`store.rs`). `shard.streams()` is the index, whose `first_events` lists the first
+//! event of each stream within a range of positions. A *position* is the number of an event among all events. The
+//! *index store* is the part of that index on disk. `attempt.pick` loads a record, and returns `None` when the budget
+//! of this read is used up. A name for which `described` returns a stream is that stream's metadata, which clients may
+//! write.
 
 use daybook_auth::Operation;
 use daybook_handle::{FirstEvent, Order, PickedRecord, STREAM_OF_STREAMS};
@@ -78,6 +84,8 @@ impl EventStore {
                 page.next = Some(version);
                 break;
             }
+            // Skip a stream whose topic was deleted, or which a Kafka producer has written to another topic than its
+            // own.
             let Some(topic) = topic.filter(|topic| self.topic_id_of(&first.stream) == Some(*topic)) else { continue };
             if !self.allows(Operation::Read, EventScope::Stream(&first.stream)) {
                 continue;

@@ -3,6 +3,10 @@
 //! The stream `order-17` is in the topic of its category, `order`. A name without a separate category, such as
 //! `Account17`, would need a topic of its own, so such *standalone* streams share the topic `_standalone`. A read of a
 //! category may therefore have to look at two topics. An *event topic* is one whose records apply indexes as events.
+//!
+//! These are methods of `EventStore` (`store.rs`). Its `shard` reads the catalog of topics and proposes commands.
+//! `ensure_topic` creates a topic unless it exists, and returns it. `settings.streams` marks an event topic.
+//! `scavenger.guard` is used here only because it knows which tables, views and sinks read a partition.
 
 use std::sync::Arc;
 
@@ -42,6 +46,8 @@ impl EventStore {
             return Ok(topic);
         }
 
+        // A follower may not have applied the topic's first records yet, so it must catch up before it judges the topic
+        // as unused.
         self.shard.catch_up().await?;
         if self.is_unused(topic.id) {
             self.convert(&topic, &configs).await?;

@@ -7,6 +7,12 @@
 //! The groups are divided by the hash of their id into *stripes*, each with its own lock. That lock is held for one
 //! event of one group, and never across an await. As in Kafka, a response for a closed connection is discarded, and the
 //! member stays until its session times out.
+//!
+//! `LockStripe` (`driver/lock_stripe.rs`) has the groups of one stripe. `open` creates a group if it is missing.
+//! `event` runs a function on a group, or returns `None` if it is unknown. That function gets a `scene` with the time
+//! and the topics, and returns a result and the answers to waiting requests. A *waiter* is such a request, a JoinGroup
+//! or a SyncGroup. The stripe puts each change of a group into the `queue` for the log. To *evict* an empty group is to
+//! remove it from memory.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -394,6 +400,7 @@ impl Coordinator {
         let is_full = || {
             self.inner.held.bytes.load(Ordering::Relaxed).saturating_add(bytes) > self.inner.settings.total_bytes_max
         };
+        // Evict empty groups, one stripe at a time, until the request fits.
         for stripe in self.inner.stripes.iter().take_while(|_| is_full()) {
             stripe.lock().evict_all_empty();
         }

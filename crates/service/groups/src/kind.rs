@@ -4,6 +4,11 @@
 //! right one, or refuses it if the group uses another protocol. It also changes the protocol of a group. An empty group
 //! takes that of its next member. A group with members can change only between classic and consumer, if the migration
 //! policy allows that.
+//!
+//! The coordinator (`driver.rs`) calls these methods under the lock of the group. A classic JoinGroup or SyncGroup can
+//! have to wait for other members. It is then known by its `WaiterId`, and a later call returns its answer as an
+//! `Effect`. A `MemberClaim` has the member id and the generation or epoch that a request states. A *pending* member
+//! has been given an id, but has not joined with it yet.
 
 use std::sync::Arc;
 

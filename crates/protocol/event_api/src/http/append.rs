@@ -7,6 +7,10 @@
 //! An append is normally answered when it is applied. A client can ask for the answer at an earlier *stage* of the
 //! write, and then gets the status 202 without versions. The *token* in a full answer names the entry in the log, so
 //! that a later read on any member can wait for it.
+//!
+//! `api.store` is the event store, limited to the rights of the client. `missed_events::append` makes the append, and
+//! on request adds to a refusal the events that the writer did not expect. It returns `None` for an answer at an early
+//! stage. `run_sized` and `poll_sized` keep the work for a large body from blocking other connections.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -308,7 +312,9 @@ fn ids_of(events: &[NewEvent]) -> Vec<String> {
     events.iter().map(|event| event.id.clone()).collect()
 }
 
-/// 201 if it was appended now, 200 if it had been before.
+/// 201 if it was appended now, 200 if it had been before. `ids` has the event ids of each stream that had events.
+/// `without_stream` has those of the events without a stream, and is `None` on the route for one stream, whose response
+/// has a flat form.
 fn answer(api: &Api, appended: &Appended, ids: Vec<Vec<String>>, without_stream: Option<Vec<String>>) -> Response {
     let is_one = without_stream.is_none();
     let mut streams: Vec<_> =

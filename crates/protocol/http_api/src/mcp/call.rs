@@ -3,6 +3,11 @@
 //! A tool is a list of requests to the node's own HTTP routes. They are sent here, inside the process and with the
 //! identity of the agent's user, so a tool has no rights of its own. Their time and the size of the result are limited.
 //! An error is a text for the model to read: a sentence or a problem document.
+//!
+//! `Agent` (`mcp.rs`) answers one message. It has the signed-in `client`, and the `endpoint` with the options, the
+//! node's router and the table of its routes. A tool's `plan` converts its arguments into the requests. A route's
+//! `action` names it in the audit topic, and `needs_leader` makes a follower forward it. The listener does both, and is
+//! bypassed here, so a tool must not use such a route.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;

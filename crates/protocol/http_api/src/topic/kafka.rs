@@ -1,6 +1,8 @@
 //! Lets the HTTP routes for topics and groups make their changes through the handlers of the Kafka protocol, inside the
 //! process. So both protocols have the same validation, rights and audit records. Kafka's error codes are converted
 //! into problem documents here.
+//!
+//! `TopicApi` (`topic.rs`) is the state of these routes. Its `kafka` calls a handler directly, without a connection.
 
 use axum::http::StatusCode;
 use daybook_auth::Identity;
@@ -28,6 +30,7 @@ pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
+/// Converts the error `code` of a Kafka response into a problem. The code 0 is a success.
 pub fn check(code: i16, message: Option<&str>) -> Result<(), Problem> {
     use ResponseError::*;
 

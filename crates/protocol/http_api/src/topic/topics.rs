@@ -3,6 +3,10 @@
 //!
 //! Lists read the state of the log directly. Changes are passed to the handlers of the Kafka protocol, which validate,
 //! authorize and audit them.
+//!
+//! `TopicApi` (`topic.rs`) is the state of these routes. `api.topic` checks a right and looks up the topic. `api.call`
+//! runs a Kafka handler, and its number is the version of that Kafka request. `check` converts Kafka's error code into
+//! a problem document. In a Kafka request, -1 partitions or replicas selects the default.
 
 use std::collections::BTreeMap;
 
@@ -223,7 +227,8 @@ async fn trim(
         partitions.push(DeleteRecordsPartition::default().with_partition_index(index).with_offset(before));
     }
 
-    // The response has no message, and one code stands for several causes.
+    // The response has no message, and one code stands for several causes. If the topic allows deletion and the server
+    // accepts writes, the remaining cause of `PolicyViolation` is `NOT_ON_VOTERS`.
     let allows_deletion = topic.settings.cleanup_delete && !api.shards.of_metadata().follows_bucket();
     let cause = |code| (allows_deletion && code == ResponseError::PolicyViolation.code()).then_some(NOT_ON_VOTERS);
 

@@ -4,6 +4,9 @@
 //! For each resource, it checks the client's rights, computes the resulting configs, validates them, and proposes a
 //! command. The checks and their order are those of Kafka's `ConfigAdminManager` and
 //! `ControllerConfigurationValidator`, so that tools get the errors that they expect.
+//!
+//! `Asked` is the request for one resource, and `plan` turns it into a command for the log. A *mirror* is a topic into
+//! which a source copies a topic of another cluster.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -109,6 +112,8 @@ pub(super) async fn alter(
         (asked.resource_type, asked.name, plan)
     };
     let mut plans: Vec<(i8, StrBytes, Result<Command, Refusal>)> = asked.into_iter().map(plan).collect();
+    // A change can convert a topic into one of event streams. `check_conversion` then reads its records, and refuses if
+    // they have access lists of streams, which Daybook would not enforce.
     let shard = daybook_handle::ShardClient::from(broker.shards.of_metadata().clone());
     for (_, _, plan) in &mut plans {
         let Ok(Command::AlterTopicConfigs(alter)) = &*plan else { continue };
@@ -121,6 +126,7 @@ pub(super) async fn alter(
     let commands = if validate_only { Vec::new() } else { commands.collect() };
     let mut results = topic_change::apply(broker, caller, commands).await.into_iter();
     let outcome = |(resource_type, name, plan): (i8, StrBytes, Result<Command, Refusal>)| {
+        // `results` has one item for each valid plan, or none with `validate_only`.
         let outcome = plan.and_then(|_| results.next().unwrap_or(Ok(())));
         (resource_type, name, outcome)
     };
@@ -232,7 +238,8 @@ fn list_default(definition: &topic_config::Definition) -> Option<&'static str> {
     (definition.kind == ConfigKind::List).then_some(definition.default)
 }
 
-/// Returns the changes and the resulting configs.
+/// Returns the changes and the resulting configs. APPEND and SUBTRACT need `of_list`, which returns `None` for an
+/// unknown config, `Some(None)` for one that is not a list, and otherwise the default of the list.
 fn change(
     asked: &Asked,
     mode: Mode,

@@ -1,5 +1,10 @@
 //! DescribeConfigs: the configs of a topic, a group or a client metrics subscription, and this node's settings as Kafka
 //! broker configs.
+//!
+//! In Kafka's terms, a *source* is the level at which a value is set, and the *synonyms* of a config are its values at
+//! all levels, the most specific first. For example, a topic's `retention.ms` overrides the broker's
+//! `log.retention.ms`, which is the `synonym` in its `Definition`. The empty broker name means all brokers. A topic is
+//! *spread* if further Raft groups, the *data shards*, store its records.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -102,7 +107,8 @@ fn of_topic(broker: &Broker, catalog: &Catalog, topic: &Topic) -> Vec<Entry> {
     let reported = ConfigValues::of(broker, catalog);
     let is_spread = topic.partition(0).is_some_and(|first| broker.shards.of_topic(topic.id).placement(first).is_some());
     let entry = |definition: &Definition| {
-        // As a default, because tools copy a topic's own configs to other clusters, or try to remove those they did not set.
+        // Report that the topic is spread as a default, not as its own config. Tools copy a topic's own configs to
+        // other clusters, or try to remove those that they did not set.
         if is_spread && definition.name == SPREAD_CONFIG {
             return Entry::of(definition, vec![(SPREAD_CONFIG.to_owned(), "true".to_owned(), SOURCE_DEFAULT)]);
         }

@@ -17,6 +17,12 @@
 //! *inline*, in its own entries. That is used for the HTTP API, and for KafkaJS, which is told that one member leads
 //! all partitions. A *slot* is one partition of a request, and a *part* is the share of its commands that goes into one
 //! entry.
+//!
+//! Normally a spread partition's batch is *staged*: the leader of its data shard stores it, and the main shard then
+//! assigns its offsets. That word has nothing to do with the stage of a write. `SpreadWrites` collects these batches
+//! for each data shard. `BatchChecker` validates a batch, and `EntryParts` divides the commands by the work of indexing
+//! their events. `Pipeline` remembers the connection's recent errors, and `adapt` makes a gap in the sequence numbers
+//! retriable if such an error has caused it.
 
 mod check;
 mod check_thread;
@@ -177,6 +183,8 @@ async fn check_request(
         let reserved = transactional::is_reserved(id.as_str()).then_some(ErrorCode::TransactionalIdAuthorizationFailed);
         reserved.or_else(|| caller.check(Operation::Write, Resource::transactional_id(id.as_str())).err())
     });
+    // If batches can be staged, each partition has its own leader, which `route` checks. Otherwise this member must
+    // lead the main shard.
     let stages = transport == Transport::Staged && shard.has_data_shards();
     let request_refusal = match request.acks {
         -1..=1 if stages => denied,
@@ -386,6 +394,8 @@ pub(crate) fn answer(
     for TopicSlots { topic, partitions: slots } in topics {
         let mut partitions = Vec::with_capacity(slots.len());
         for slot in slots {
+            // The slots of the main shard first take the outcomes of the earlier parts, and then those of the last
+            // part. An answer at an early stage has no outcomes.
             let outcome = slot.route.and_then(|route| match (route, &mut outcomes) {
                 (Route::Spread(index), _) => spread.next_answer(index).map(Some).map_err(|error| failed(&error)),
                 _ if !earlier.as_slice().is_empty() => appended(earlier.next()).map(Some),

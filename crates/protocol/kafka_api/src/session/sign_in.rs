@@ -2,6 +2,12 @@
 //!
 //! Only the requests that negotiate versions and SASL are answered in that phase. Anyone can open a connection, so the
 //! size and the number of its requests and its time are limited until the sign-in succeeds.
+//!
+//! These are methods of `Session` (`session.rs`), which serves one connection. `sasl` has the state of the sign-in, and
+//! `frames` reads the requests, each with its length before it. `remote.signed_in` tells the listener not to close this
+//! connection to make room for others. A *bare message* is a SASL token without a Kafka header, as clients send it
+//! after version 0 of SaslHandshake. `head.row` describes the API of a request, and `End` is the reason for closing the
+//! connection.
 
 use bytes::Bytes;
 use daybook_auth::SignInError;
@@ -34,6 +40,8 @@ impl Session {
         if self.sasl.is_signed_in() {
             self.remote.signed_in();
             self.sign_in_limits = None;
+            // From now on, frames are requests of the full size instead of bare messages, and their memory counts
+            // against the user's budget.
             self.frames.expect(options.request_bytes_max, false);
             self.frames.reserve_in(self.broker.uploads.begin(self.sasl.identity().name()));
             return Ok(());
@@ -59,7 +67,8 @@ impl Session {
             self.handle(head, body).await?;
             return self.update_limits();
         };
-        // Clients treat a failed sign-in as fatal, but retry after a closed connection.
+        // Clients treat a failed sign-in as fatal, but retry after a closed connection. So if the credentials cannot be
+        // checked at the moment, close without a response.
         if !matches!(error, Some(SaslError::SignIn(SignInError::Unavailable))) {
             self.send(&[AnswerPiece::Memory(response.map_err(End::Encode)?)]).await?;
         }

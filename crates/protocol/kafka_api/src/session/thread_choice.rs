@@ -7,6 +7,10 @@
 //!
 //! A connection needs a permit for that, because one thread cannot serve them all. A *heavy* connection, which
 //! pipelines or sends larger requests, needs a second permit, of which there are very few.
+//!
+//! `Session` (`session.rs`) serves one connection. Its `serve` calls `must_move_for` with each request. If the thread
+//! must change, it puts the request back into `frames` and returns. `in_flight` has the unanswered Produce requests,
+//! and `sign_in_limits` is set until the client has signed in. A *run* is a sequence of 16 suitable requests.
 
 use std::sync::Arc;
 
@@ -94,7 +98,8 @@ impl Session {
         let was_on_shard = placement.permit.is_some();
         placement.decoded = is_short.then(|| decode_produce(request)).flatten();
 
-        // Data shards have their own threads, and all of them wait for the main shard's.
+        // A cluster can have further logs, the *data shards*, with threads of their own. All of them wait for the
+        // thread of the main shard, so it must then take no connections.
         if placement.decoded.as_ref().is_some_and(suits_shard) && !self.broker.shards.of_metadata().has_data_shards() {
             placement.count(if is_light { Demand::Light } else { Demand::Heavy }, &self.broker.on_shard);
         } else {

@@ -3,6 +3,10 @@
 //! Each member rewrites only its own files. So the member on which an operator starts the run writes a request to the
 //! log. Every member runs until it has completed the last request, also if it was down at that time. Members report
 //! their progress to each other, so that the first one can wait for them, and name those that are not done.
+//!
+//! `EventStore` (`store.rs`) has the `scavenger` with the `report` of the current or last run. `Run` (`scavenge.rs`) is
+//! one run on its own thread, and its `request` is the LSN of the request that it completes. `shard.scavenge_requested`
+//! is the LSN of the last request in the log.
 
 use std::time::Duration;
 
@@ -49,7 +53,11 @@ impl EventStore {
 
             let is_retry_due =
                 requested > finished && state != Some(ScavengeState::Stopped) && ran_at.elapsed() >= pause;
+            // A run must keep the events that sinks and views have not read. The guard knows those readers only once it
+            // is connected, late in the start of the node.
             let is_ready = self.shard.status().borrow().waiting_for().is_none() && self.scavenger.guard.is_connected();
+            // The pause counts from the end of a run. `start_run(false)` starts a run that only follows the request: it
+            // writes no new one, and does not wait for other members.
             if state == Some(ScavengeState::Running) {
                 ran_at = Instant::now();
             } else if (requested > done.ended || is_retry_due) && is_ready && self.start_run(false).is_ok() {
@@ -61,12 +69,13 @@ impl EventStore {
 }
 
 impl Run {
-    /// Asks the other members to run too. A single node also writes the request, so that the log shows readers of the
-    /// past from when on events can be missing.
+    /// Asks the other members to run too. A single node also writes the request, so that a query of an earlier state
+    /// can learn from the log that events may have been removed since.
     pub(super) fn request_of_members(&mut self) -> Result<(), ScavengeError> {
         let shard = &self.store.shard;
         let proposed: Result<_, ProposeError> =
             self.runtime.block_on(async { shard.submit(RequestScavenge).await?.await });
+        // `ScavengeError` carries a failed proposal inside `TakeoverError`, the error of installing rewritten segments.
         self.request = proposed.map_err(TakeoverError::from)?.lsn;
         Ok(())
     }

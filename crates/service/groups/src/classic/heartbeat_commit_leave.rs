@@ -7,6 +7,12 @@
 //!
 //! A *static* member has a configured instance id. A *pending* member has been given an id, but has not joined with it
 //! yet. `touch` restarts the session timeout of a member.
+//!
+//! These are methods of `Group` (`classic.rs`), the state machine of one group. In `PreparingRebalance` it waits for
+//! all members to join, and in `CompletingRebalance` for the assignment. `generation.is_none` means that the request
+//! has a negative one. `expel` removes a member, `after_removal` starts or continues the rebalance, and
+//! `maybe_complete_join` ends its join phase if no one is missing. An `Effect` is the answer to a request that was
+//! waiting.
 
 use tracing::info;
 

@@ -10,6 +10,12 @@
 //! Answers are returned as `Effect`s. A *pending* member has been given an id, but has not joined with it yet. `touch`
 //! restarts the session timeout of a member, and `gathering` is the delay with which a new group waits for more
 //! members.
+//!
+//! These are methods of `Group` (`classic.rs`), the state machine of one group. In `PreparingRebalance` it waits for
+//! all members to join, and in `CompletingRebalance` for the assignment from the *leader*, which is one of the members.
+//! `prepare_rebalance` begins the first phase, and `maybe_complete_join` ends it if no one is missing. A member's
+//! `protocols` are the assignors that it supports, each with its subscription. `changes.all` has the whole group stored
+//! in the log before the answers are sent, and `has_new_static_id` notes that this will be necessary.
 
 use tracing::{debug, info};
 
@@ -137,6 +143,7 @@ impl Group {
         let session_timeout_ms = duration_ms(request.session_timeout_ms);
         let rebalance_timeout_ms = duration_ms(request.rebalance_timeout_ms);
         self.member_list.update(id, protocols, session_timeout_ms, rebalance_timeout_ms);
+        // The member has sent a second join while its first one still waits. Only the new one gets the real answer.
         if let Some(displaced) = self.member_list.await_join(id, waiter) {
             self.refuse_join(displaced, GroupError::RebalanceInProgress, id.clone());
         }

@@ -2,6 +2,10 @@
 //! assignment, and its requests that wait for the end of a rebalance.
 //!
 //! Clients choose the size of much of this, so each member also estimates its memory for the limits of the coordinator.
+//!
+//! `JoinRequest` is a JoinGroup request. A `WaiterId` names a request whose answer is sent later. The fields without
+//! `codec(skip)` are stored in the log. A member with an `instance` id is *static*, and keeps its place across
+//! restarts.
 
 use std::sync::Arc;
 

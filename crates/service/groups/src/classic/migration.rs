@@ -4,6 +4,9 @@
 //! carries the members and their assignments between the two state machines. This file takes them out of a classic
 //! group for an upgrade, and builds a classic group from them for a downgrade. `consumer/migration.rs` has the other
 //! side.
+//!
+//! `Group` (`classic.rs`) is the state machine of a classic group. `changes.all` has the whole group stored in the log,
+//! and `touch` starts the session timeout of a member. `elect_protocol` chooses an assignor that all members support.
 
 use std::sync::Arc;
 
@@ -62,6 +65,8 @@ impl Group {
         group.changes.all = true;
         group.generation = given.generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL.into());
+        // Begin as a stable group, so that the rebalance below keeps the assignments, and skips the initial delay of an
+        // empty group.
         group.state = GroupState::Stable;
         for member in given.members {
             let id = member.id.clone();

@@ -8,6 +8,12 @@
 //!    which numbers the rebalances, increases, and all joins are answered.
 //! 4. In `CompletingRebalance`, the group waits for SyncGroup, with which the leading member submits the assignment. A
 //!    member that does not sync in time is removed, and step 1 follows.
+//!
+//! These are methods of `Group` (`classic.rs`), the state machine of one group. `gathering` is set during the delay of
+//! step 2. It is extended while new members keep coming (`member_came`), up to the rebalance timeout. `Timer::Join`
+//! ends step 2, and `Timer::Sync` ends step 4. A member `owes_sync` until it has sent SyncGroup in this generation. A
+//! *waiter* is a request whose answer is outstanding. `touch` restarts a member's session timeout, and `changes.all`
+//! has the whole group stored in the log before the answers are sent.
 
 use bytes::Bytes;
 use tracing::{info, warn};

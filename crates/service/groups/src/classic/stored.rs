@@ -3,6 +3,11 @@
 //!
 //! A group is stored when it becomes stable or empty. It is also stored before a static member learns a new member id:
 //! otherwise, the old id would fence that member after a restart, which is fatal for its client.
+//!
+//! `Group` (`classic.rs`) is the state machine of one group. Through `Storable`, the coordinator gets one record for
+//! the group and one for each member, and `changes` says which of them to write. A *static* member has a configured
+//! instance id. The *leader* of a group is the member that computes the assignment. `touch` starts the session timeout
+//! of a member.
 
 use std::sync::Arc;
 
@@ -65,6 +70,7 @@ impl Group {
             group.member_list.add(member);
             group.touch(&id, now);
         }
+        // The waiting requests of a rebalance are not stored, so an interrupted one begins again from the stable state.
         group.state = GroupState::Stable;
         if !is_stable {
             group.prepare_rebalance("the coordinator changed during a rebalance", now);

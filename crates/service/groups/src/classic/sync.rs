@@ -6,6 +6,10 @@
 //!
 //! A waiting request is known by its `WaiterId`, and its answer is returned as an `Effect`. `touch` restarts the
 //! session timeout of a member. `changes` marks what must be stored in the log before the answers are sent.
+//!
+//! These are methods of `Group` (`classic.rs`), the state machine of one group. It is in `PreparingRebalance` while
+//! members join, and in `CompletingRebalance` while it waits for the assignment. `check_claim` checks the member id and
+//! the generation of a request. A member that still `owes_sync` at the rebalance timeout is removed.
 
 use std::collections::HashMap;
 

@@ -8,6 +8,12 @@
 //! Those partitions are the member's *target*, and `target_epoch` numbers the targets of the group. The epoch that a
 //! member has reached serves as its classic generation. It is `Unrevoked` while it must give up partitions, and
 //! `Unreleased` while it waits for partitions that other members still hold (`holders`).
+//!
+//! These are methods of `ConsumerGroup` (`consumer.rs`), the state machine of one group. A member's `classic` field is
+//! set if it uses the classic protocol. `by_instance` finds a static member by its instance id. `look_at_topics`
+//! notices changed topics, and `maybe_make_target` computes new targets if they are due. `proceed` does both, and then
+//! moves one member towards its target. `Timer::Join` and `Timer::Sync` remove a member that does not send that request
+//! in time.
 
 use std::sync::Arc;
 
@@ -161,6 +167,7 @@ impl ConsumerGroup {
         if growth > 0 && self.members_bytes + request.bytes() > self.settings.group_bytes_max {
             return Err(GroupError::GroupTooLarge);
         }
+        // The group may become a classic one again, so all its classic members must have an assignor in common.
         let mut tally = ProtocolCounts::default();
         let sides = self.members.values().filter_map(|member| member.classic.as_ref());
         let mut members_count = 0;
@@ -176,6 +183,8 @@ impl ConsumerGroup {
         classic_encoding::read_subscription(&first.metadata, topics).ok_or(GroupError::InconsistentGroupProtocol)
     }
 
+    /// Returns the id of the joining member, and adds the member if it is new. A static member that comes without an id
+    /// has restarted, and takes over its earlier entry under a new id.
     fn find_classic(&mut self, request: &JoinRequest, ids: &mut dyn IdSource) -> Result<MemberId, GroupError> {
         let id = if request.member.is_none() { Self::new_member_id(ids) } else { request.member.clone() };
         let known = request.instance.as_ref().and_then(|instance| self.by_instance.get(instance)).cloned();
@@ -192,6 +201,8 @@ impl ConsumerGroup {
         Ok(id)
     }
 
+    /// Updates the member from its request, and returns whether its subscription has changed. Equal subscriptions share
+    /// one `Arc`, so comparing the pointers is enough.
     fn update_classic(&mut self, id: &MemberId, request: &JoinRequest, said: EmbeddedSubscription) -> bool {
         let known = self.members.get(id).map(|member| member.subscription.clone()).unwrap_or_default();
         let subscription = self.shared_subscription(known, Subscription { names: said.topics, regex: None });

@@ -3,6 +3,11 @@
 //! A member that has lost a partition must not overwrite the offset of its successor. Each request therefore has the
 //! member's *epoch*, which increases as its assignment changes. With the current epoch, it may commit any partition.
 //! With an older one, it may commit only the partitions that it has held since then.
+//!
+//! `ConsumerGroup` (`consumer.rs`) is the state machine of one group. A `MemberClaim` has the member id and the epoch
+//! (`generation`) that a request states, and `is_none` means a negative epoch. A member's `assigned` and `to_revoke`
+//! have the partitions that it may read and those that it must give up, each with the epoch in which it got them.
+//! `classic` is set for a member of the older protocol, which expects other error codes.
 
 use std::collections::BTreeSet;
 

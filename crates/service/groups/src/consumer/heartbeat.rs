@@ -10,6 +10,12 @@
 //! 2. If the *target assignment*, which says who should read what, is older than that epoch, it computes a new one.
 //! 3. It moves this member towards its target (`reconcile.rs`), and answers with the partitions that the member may
 //!    read now.
+//!
+//! `ConsumerGroup` (`consumer.rs`) is the state machine of one group. `by_instance` finds a static member, which is
+//! *away* after the epoch -2 and keeps its assignment meanwhile. `holders` says which member still has each partition,
+//! including those that it must give up (`to_revoke`). `regexes` has the topics that each subscribed expression
+//! matches. Setting `topics_version` to `None` makes `look_at_topics` read the topics again. `changes` marks what must
+//! be stored in the log. A member's `classic` field is set if it uses the older protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -115,6 +121,8 @@ impl ConsumerHeartbeat {
         self.epoch.is_none()
     }
 
+    /// Whether the request has all fields that can be omitted. A client sends such a request after an error, and then
+    /// needs its assignment again.
     fn is_full(&self) -> bool {
         self.rebalance_timeout_ms.is_some() && (self.names.is_some() || self.regex.is_some()) && self.owned.is_some()
     }
@@ -182,6 +190,8 @@ impl ConsumerGroup {
         })
     }
 
+    /// Limits the matches of the member's expression to the topics that its user may see. All members with one
+    /// expression share the result, which the first of them decides.
     fn filter_regex(&mut self, id: &MemberId, filter: Option<&dyn TopicFilter>) {
         let regex_of = |id: &MemberId| self.members.get(id).and_then(|member| member.subscription.regex.as_ref());
         if let Some(text) = regex_of(id)
@@ -200,6 +210,8 @@ impl ConsumerGroup {
         topics: &dyn Topics,
         now: MonotonicMs,
     ) {
+        // Epoch 0 means that the group is new. It must advance even without a subscription, because 0 in a heartbeat
+        // means a join.
         if subscription_changed || self.epoch == Generation(0) {
             self.topics_version = None;
             self.bump_epoch();
@@ -250,6 +262,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
+    /// Determines whether the sender is a current member, a static member that returns, or new. Fails if it is fenced
+    /// or unknown.
     fn standing(&self, request: &ConsumerHeartbeat) -> Result<SenderStatus, GroupError> {
         let joins = request.epoch == Generation::JOINING;
         let id = &request.member;

@@ -4,6 +4,11 @@
 //! Applications move between Kafka's classic protocol and the new one (KIP-848) one process at a time, so the members
 //! must keep their partitions. `HandOver` carries them between the two state machines. In the new protocol, the server
 //! decides a *target* for each member, and an *epoch* takes the place of the generation.
+//!
+//! `ConsumerGroup` (`consumer.rs`) and `Group` (`classic.rs`) are the two state machines. `holders` says which member
+//! has each partition, and a member's `assigned` has its partitions with the epoch in which it got them. `ClassicSide`
+//! keeps the session timeout and the assignors of a member that still uses the classic protocol. `classic_encoding`
+//! converts subscriptions and assignments from and to the bytes that such members exchange.
 
 use std::sync::Arc;
 

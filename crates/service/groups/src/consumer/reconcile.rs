@@ -24,6 +24,11 @@
 //!
 //! Invariant: `holders` maps each partition to at most one member. A member holds the partitions that are assigned to
 //! it, and those that it has not given up yet.
+//!
+//! These are methods of `ConsumerGroup` (`consumer.rs`), the state machine of one group. A member's `assigned` and
+//! `to_revoke` have the partitions that it may read and those that it must give up, each with the epoch in which it got
+//! them (`Held`). `wanted_target` is its target without the topics that it no longer subscribes to. `changes` marks
+//! what must be stored in the log. A `classic` member uses Kafka's older group protocol.
 
 use std::collections::btree_map::Entry;
 

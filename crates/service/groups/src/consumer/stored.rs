@@ -3,6 +3,13 @@
 //!
 //! Everything except the timers is stored. So after a restart or a change of leader, the members keep their partitions,
 //! and a rebalance continues where it was interrupted.
+//!
+//! `ConsumerGroup` (`consumer.rs`) is the state machine of one group, and `changes` tells the coordinator which records
+//! to write. `epoch` increases when members, subscriptions or `topics` change, and `target_epoch` is the one for which
+//! the assignment was last computed. `restore` derives the rest from the members: `holders`, which says who has each
+//! partition, and `regexes`, the topics that match subscribed expressions. `to_revoke` has the partitions that a member
+//! must give up within its rebalance timeout. A `classic` member uses Kafka's older group protocol, which has other
+//! timers.
 
 use std::sync::Arc;
 

@@ -4,6 +4,11 @@
 //! this file to notice changed topics. A target that is older than the epoch is computed again, but not more often than
 //! the assignment interval, so that many joining members cause only one computation. `reconcile.rs` then moves each
 //! member towards its target.
+//!
+//! These are methods of `ConsumerGroup` (`consumer.rs`), the state machine of one group. `target_epoch` is the epoch
+//! for which the target was computed. `self.topics` has the subscribed topics that exist, as of the version
+//! `topics_version` of the catalog. The argument `topics` is the present catalog. `regexes` has the names that each
+//! subscribed expression matches, and is refreshed only at intervals. `changes` marks what must be stored in the log.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -48,7 +53,8 @@ impl ConsumerGroup {
         self.target_made_at = Some(now);
         self.changed_at = now;
         self.changes.state = true;
-        // Members with the same subscription share it.
+        // Members with equal subscriptions share one `Arc`. So its address serves as the key, and the topics are looked
+        // up once for all of them.
         let mut by_subscription: HashMap<*const Subscription, Arc<[(TopicId, i32)]>> = HashMap::new();
         for member in self.members.values() {
             let wanted = || self.wanted_topics(&member.subscription);
@@ -75,7 +81,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The topics of a subscription that exist, by id.
+    /// The topics of a subscription that exist, each with its number of partitions, sorted by id.
     pub(super) fn wanted_topics(&self, subscription: &Subscription) -> Arc<[(TopicId, i32)]> {
         let by_regex = subscription.regex.as_ref().and_then(|regex| self.regexes.names(regex));
         let names = subscription.names.iter().chain(by_regex.into_iter().flatten());

@@ -3,6 +3,12 @@
 //! A commit is valid only while its sender is a current member, and only the coordinator knows that. So each commit is
 //! checked and queued for the log under the lock of its group. No rebalance can then come between the check and the
 //! write. The queue proposes only while this node is still the leader that made the check.
+//!
+//! These are methods of `Coordinator` (`driver.rs`), which runs all groups on the leader. `with_stripe` locks the
+//! *stripe*, the part of the groups to which one belongs. `stripe.event` runs a function on that group, and returns
+//! `None` if it is unknown. `queue.propose` queues a command at once, and returns a future of its result. A
+//! `MemberClaim` has the member id and the generation that a request states, and a `CommitPermit` says which partitions
+//! that member may commit.
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction, DeleteGroup, DeleteOffsets, TransactionRefusal};
 use daybook_types::GroupId;
@@ -70,6 +76,8 @@ impl Coordinator {
     }
 }
 
+/// Checks that the sender may commit all offsets, and sets the protocol type of the command. A group that is unknown
+/// here accepts only a commit without a generation, as from a client that assigns partitions itself.
 fn admit(
     stripe: &mut LockStripe,
     claim: &MemberClaim,

@@ -6,6 +6,12 @@
 //! - its group has members, and it is known that none subscribes to its topic.
 //!
 //! A group with neither members nor offsets is removed.
+//!
+//! `Coordinator` (`driver.rs`) runs all groups on the leader. `with_stripe` locks the *stripe*, the part of the groups
+//! in memory to which one belongs, so no member can join between a check and its command. The log has the offsets, and
+//! separately the *memberships*: the stored members of each group, with the time of their last change. A group is
+//! *vacant* if it has no members and awaits none. `unstable_offsets` are those that open transactions are about to
+//! commit.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -22,6 +28,8 @@ impl Coordinator {
     /// Deletes the offsets of `log` that are expired at `now`, and the unused groups. Fails if the coordinator cannot write.
     pub async fn expire_offsets(&self, log: &ShardHandle, now: TimestampMs) -> Result<(), GroupError> {
         let cutoff = TimestampMs(now.0.saturating_sub_unsigned(self.inner.settings.offsets_retention_ms));
+        // This is `cutoff`, unless a jump of the clock has given entries too old a time. The command repeats it, so
+        // that an offset which is committed meanwhile stays.
         let committed_until = log.expired_before(cutoff);
         let mut groups: BTreeSet<GroupId> = log.inspect_memberships(|all| all.groups().keys().cloned().collect());
         groups.extend(log.groups().into_iter().map(|(group, _)| group));
@@ -74,7 +82,8 @@ fn expired(stripe: &mut LockStripe, log: &ShardHandle, id: &GroupId, until: Time
     match log.inspect_memberships(|all| all.groups().get(id).map(|stored| stored.changed_at)) {
         Some(empty_since) if empty_since > until => Vec::new(),
         None if !offsets.protocol_type.is_empty() => {
-            // The group had members under a version that did not store them, so its retention starts now.
+            // The group had members under a version that did not store them, so its retention starts now. `evict`
+            // stores an empty membership with the present time.
             stripe.evict(id);
             Vec::new()
         }

@@ -5,6 +5,11 @@
 //! can continue.
 //!
 //! The work is done in short steps on a few threads. It stops when the client disconnects or loses its right to read.
+//!
+//! `TopicApi` (`topic.rs`) looks up topics for a client, and `ends` returns the offsets at which a partition starts and
+//! ends. A `Merge` (`merge.rs`) reads a range of each partition, and returns the records in the order of their
+//! timestamps. One `step` of it can return no record although it is not finished. `Codecs` decodes keys and values by
+//! their schemas.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -256,6 +261,8 @@ impl Scan {
         let watch = self.api.shards.of_topic(topic.id).watch(&select_partitions(topic, partition)?);
 
         let scanned = self.merge.scanned;
+        // Known partitions continue at their positions. `Start::Offset(0)` applies only to new ones, which are read
+        // from their start.
         self.merge = open(&self.api, topic, partition, Start::Offset(0), &self.merge.positions().collect())?;
         self.merge.scanned = scanned;
         self.merge.total = self.merge.total.saturating_add(scanned);

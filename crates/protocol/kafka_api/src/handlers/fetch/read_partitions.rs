@@ -9,6 +9,9 @@
 //! records. A read is *relayed* if this member fetches the records from any replica, for a client to which it pretends
 //! to lead all partitions. Records are *hot* if they can be read without waiting for a disk. A *standby* is a member in
 //! a second region.
+//!
+//! A `Target` (`route.rs`) is one requested partition, with the offset `from` which to read, or with the error that the
+//! handler has already found. Its `nearer` is set if the client should fetch from a follower in its own rack instead.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -172,6 +175,8 @@ pub(super) async fn gather(
         let slices: Vec<_> = gathered.iter().filter_map(PartitionReadResult::last_slice).collect();
         drop((shard, wanted));
 
+        // A consumer that reads from files will ask for the following bytes next. So read and verify those while the
+        // response is being sent.
         if sender.send(gathered).is_ok() {
             read_ahead(|| slices.iter().for_each(|slice| slice.verify_ahead(Instant::now())));
         }
