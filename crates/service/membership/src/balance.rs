@@ -8,6 +8,10 @@
 //! Shard 0 is the main log, which all members have. A *data shard* is a further Raft group on three members, with the
 //! records of some partitions. Its `generation` counts its plans. It is *forming* until its first plan is completed,
 //! and has no data until then, so it can be *founded* again on other members. A *draining* member is being removed.
+//!
+//! A `Layout` (in `shard_placement.rs`) is the planner's copy of the members (`hosts`) and the data shards. It is built
+//! from the `ShardInfo` that shard 0 stores for each shard: the `wanted` replicas of its plan, and the last `report` of
+//! its leader. A `MemberReport` has the disk usage that a member has reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -118,8 +122,10 @@ async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Durati
 
         let mut layout = observe(&main, replace_after);
         troubles = mark_overdue(&mut layout, &troubles, replace_after);
+        // A *switchover* moves the cluster to another region. While shards must move for it, no other plan is made.
         let plans = layout.switchover_plans(&main.member_roles()).unwrap_or_else(|| layout.next_plans());
-        // A removal whose move was just stopped is not overdue if another move can start.
+        // `supervise` stops a move or a removal that has made no progress for `job_timeout`. It runs only if there is
+        // no new plan, because a removal whose last move was stopped can still succeed if another move can start.
         let result = match plans.is_empty() {
             true => supervise(&main, job_timeout, leads_since.elapsed()).await,
             false => propose(&main, plans).await,
@@ -130,6 +136,8 @@ async fn balance(main: ShardHandle, replace_after: Duration, job_timeout: Durati
     }
 }
 
+/// Builds the planner's input. A member counts as lost after `replace_after` of silence, so with `Duration::MAX` none
+/// does.
 fn observe(main: &ShardHandle, replace_after: Duration) -> Layout {
     let map = main.shard_map().borrow().clone();
     let infos = main.member_infos();
@@ -183,6 +191,8 @@ fn placed(id: ShardId, info: &ShardInfo, bytes: Option<u64>) -> PlacedShard {
     PlacedShard { id, generation: info.generation, wanted, voters, in_sync, phase, is_overdue: false, bytes }
 }
 
+/// Marks the shards that have been forming, or have had the same failed replica, for too long. `before` is the result
+/// of the previous call, by which this knows when each trouble began.
 fn mark_overdue(layout: &mut Layout, before: &Troubles, replace_after: Duration) -> Troubles {
     let failed: Vec<_> = layout.shards.iter().map(|shard| layout.failed_replica(shard)).collect();
     let mut troubles = Troubles::new();

@@ -214,6 +214,7 @@ impl Safety {
     /// The first data shard with fewer good replicas than the cluster has room for. A replica is good if it is in sync
     /// and its member stays.
     pub(crate) fn incomplete_shard(&self) -> Option<ShardId> {
+        // A shard grows to three replicas only if three members stay. In a smaller cluster, one is enough.
         let expected = if self.staying.len() >= REPLICAS { REPLICAS } else { 1 };
         let good = |quorum: &Quorum| self.staying.iter().filter(|node| quorum.is_in_sync(**node)).count();
         self.data_shards().find(|(_, quorum)| good(quorum) < expected).map(|(id, _)| id)
@@ -253,7 +254,9 @@ impl Quorum {
             }
         }
 
-        // While a new replica is being copied, the old voters are still in force.
+        // While a new replica is being copied, the old voters are still in force. The voters count as changing only
+        // from when all `wanted` replicas are reported as voters until the plan is completed (`is_moving` ends). A
+        // shard that has not completed its first plan (`is_formed`) counts as changing too.
         let wanted: BTreeSet<_> = info.wanted.iter().map(|replica| replica.node).collect();
         let is_switching = is_moving(info) && wanted.iter().all(|node| voters.contains_key(node));
         Self { required, voters, wanted, is_changing: !info.is_formed || is_switching }
@@ -305,7 +308,8 @@ impl Voter {
     }
 }
 
-/// A view whose input was removed cannot be built again, so its last complete state is data.
+/// Counts, for each member, the views of which only that member has a complete, running copy (`is_live`). Retention can
+/// have removed the input of such a view. It then cannot be built again, so losing that copy would lose data.
 fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> BTreeMap<NodeId, SoleViews> {
     let mut holders: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (node, report) in reports.iter().filter(|(_, report)| report.in_sync && !report.is_disconnected) {
@@ -339,8 +343,9 @@ fn sole_views(reports: &BTreeMap<NodeId, MemberReport>, roles: &MemberRoles) -> 
     counts
 }
 
-/// Counts the work that only one member is able to do. It counts only if another member is `Avoided`, because that one
-/// has failed its checks. For other work, a missing result does not mean that a member is unable.
+/// Counts the work that only one member is able to do. Members check whether they can do each work, and are then
+/// `Able`, or `Avoided` if the checks have failed. A work counts only if another member is `Avoided`, because a member
+/// without a result may be able too.
 fn sole_work(abilities: &Abilities, roles: &MemberRoles) -> BTreeMap<(NodeId, WorkKind), usize> {
     let mut counts = BTreeMap::new();
     for (work, members) in abilities {

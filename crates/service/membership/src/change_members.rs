@@ -7,6 +7,11 @@
 //! A new member is a *learner* until it gets a vote. *Serving* members and the *standbys* in another region stay
 //! learners. An *incarnation* is a number that identifies a member's data directory, and is 0 for the founder. The
 //! *rules version* selects the behavior with which all members apply the log, so it is raised only when all support it.
+//!
+//! There are two lists of members. `member_infos` is the replicated list, which commands in the main log change.
+//! `members` is the membership of Raft, which `control` changes. A *data shard* is a further Raft group with the
+//! records of some partitions. `choose_voters` computes a `Plan`: the new set of voters, and perhaps a member to
+//! remove.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,6 +105,8 @@ impl Leader {
         }
     }
 
+    /// Makes at most one change that is due. It first completes the changes that have begun, because the new ones are
+    /// planned from their result.
     async fn maintain_once(&self, replace_after: Duration) -> Result<(), ChangeError> {
         let _changing = self.changing.lock().await;
         let status = self.shard.status().borrow().clone();
@@ -110,10 +117,13 @@ impl Leader {
         if let Some(removed) = status.members.iter().find(|member| infos.is_removed(member.id.node)) {
             return Ok(self.local.control.remove(removed.id).await?);
         }
+        // A *switchover* is moving the cluster to the region of its standbys, which get the votes.
         if switching_shards(&self.shard).contains(&self.shard.id()) {
             return move_votes(&self.shard, &self.local.control, self.local.member.id).await;
         }
 
+        // Removes a serving member or a standby at whose address a newer member answers, because its data directory is
+        // gone. Lost voters are left to `choose_voters::automatic` below.
         let mut never_voting = status
             .members
             .iter()
@@ -168,6 +178,8 @@ impl Leader {
             .collect()
     }
 
+    /// Changes the voters. A member that still has replicas of data shards only begins to drain here, and
+    /// `remove_drained` removes it later.
     async fn carry_out(&self, Plan { voters, remove }: Plan) -> Result<(), ChangeError> {
         let map = self.shard.shard_map().borrow().clone();
         if let Some(member) = remove.filter(|member| !map.shards.is_empty() && !map.draining.contains(&member.node)) {
@@ -201,6 +213,7 @@ impl Leader {
         }
 
         self.local.file.update(|file| file.in_cluster = true).map_err(|error| Retry(error.to_string()))?;
+        // A node that has run alone is not in the replicated list yet, so it adds itself before the first other member.
         if self.shard.member_infos().is_empty() {
             let founder = self.local.info.borrow().clone();
             self.put(founder).await?;
@@ -208,6 +221,7 @@ impl Leader {
 
         let infos = self.shard.member_infos();
         check_region(&info.profile, &Vec::from_iter(infos.iter())).map_err(Refused)?;
+        // A node that repeats its request, and has never opened its listeners, gets the same id again.
         info.node = match infos.iter().find(|known| known.incarnation == info.incarnation && known.listeners.is_none())
         {
             Some(retried) => retried.node,

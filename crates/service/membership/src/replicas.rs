@@ -89,8 +89,10 @@ pub fn replica_action(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) 
     }
 }
 
-/// Whether [`replica_action`] needs a read barrier. A standby cannot wait for one, because it applies shard 0 only as far
-/// as its replicas have the records. It need not wait: its new replica has no vote, and replaces only an older incarnation.
+/// Whether [`replica_action`] needs a read barrier, which makes this member's copy of shard 0 current. The answer is no
+/// only for a standby whose planned replica is newer than the `stored` one. A standby cannot wait for a barrier,
+/// because it applies shard 0 only as far as its replicas have the records. Acting on an old plan is safe for it,
+/// because the new replica has no vote, and replaces only an older incarnation.
 pub fn needs_current_plan(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) -> bool {
     standby_on(info, node) <= stored
 }
@@ -168,6 +170,9 @@ impl DataLeader {
         }
     }
 
+    /// Takes the next step of the plan. `self.replica` is this member's replica of the data shard, and `status` is its
+    /// Raft state. The steps are: report that state to shard 0, add learners, change the voters, remove former
+    /// replicas, report the plan as completed, and hand over to the preferred leader.
     async fn step(&mut self) -> Result<(), ChangeError> {
         let map = self.main.shard_map().borrow().clone();
         let status = self.replica.status().borrow().clone();
@@ -249,8 +254,9 @@ impl DataLeader {
                 continue;
             }
 
-            // Without the log, the new replica pulls a snapshot, and only snapshots are sent at a limited rate.
-            // A standby gets the log if it is complete, because a purge would also affect the other standbys.
+            // Purging the log forces a new replica to copy a snapshot. That is wanted, because only snapshots are sent
+            // at a limited rate. The log is not purged for a new standby, because that would also affect the other
+            // standbys.
             if known.is_none()
                 && info.wanted.contains(&id)
                 && std::mem::take(&mut must_purge)
@@ -263,6 +269,8 @@ impl DataLeader {
         Ok(())
     }
 
+    /// Passes the leadership to the preferred leader once that has been ready for a while. A leader that is not in the
+    /// plan hands over at once, to any planned replica that is ready.
     async fn hand_over(&mut self, own: MemberId, info: &ShardInfo) -> Result<(), ChangeError> {
         let is_leaving = !info.wanted.contains(&own);
         let (candidates, ready_for) =

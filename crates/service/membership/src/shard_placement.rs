@@ -111,6 +111,7 @@ impl Layout {
 
         match self.found_again().or_else(|| by_urgency.into_iter().find_map(first)).or_else(|| self.even_replicas()) {
             Some(plan) => vec![plan],
+            // Leaders are balanced last, and only while no working member is receiving a replica.
             None if self.hosts.keys().any(|node| self.works(*node) && self.is_receiving(*node)) => Vec::new(),
             None => self.hosts.keys().find_map(|node| self.pass_on_leadership(*node)).unwrap_or_default(),
         }
@@ -252,6 +253,7 @@ impl Layout {
         None
     }
 
+    /// Adds the best possible members to `nodes` until there are three. `None` if too few are possible.
     fn filled(&self, mut nodes: Vec<NodeId>, is_possible: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
         while nodes.len() < REPLICAS {
             let targets = self.hosts.keys().copied().filter(|node| !nodes.contains(node) && is_possible(*node));
@@ -285,6 +287,7 @@ impl Layout {
         (self.is_nearly_full(target), lacks_leader, shares_rack, self.replicas_on(target))
     }
 
+    /// Whether the plan `nodes` may begin now. A member that needs a copy for it must not be receiving another one.
     fn can_start(&self, shard: &PlacedShard, nodes: &[NodeId]) -> bool {
         let mut added = nodes.iter().filter(|node| !shard.wanted.contains(node) && !shard.voters.contains(node));
         !nodes.is_empty() && !added.any(|node| self.is_receiving(*node))
@@ -306,6 +309,8 @@ impl Layout {
         self.is_complete(shard) && shard.wanted.iter().all(|node| shard.in_sync.contains(node))
     }
 
+    /// Whether the shard has three replicas on members that work and stay, and no move is running. They need not be in
+    /// sync.
     fn is_complete(&self, shard: &PlacedShard) -> bool {
         let stays = |node| self.hosts.get(node).is_some_and(|host| host.works && !host.is_draining);
         shard.phase == Phase::Settled && shard.wanted.len() == REPLICAS && shard.wanted.iter().all(stays)

@@ -12,6 +12,12 @@
 //! A `Cursor` follows one position, and derives its rate and status. `Unread` counts the readable records after it. The
 //! result is a `Distance`: the lag behind the newest record, and the time until retention removes an unread one. Views
 //! and sinks *hold* their unread records, so that retention waits for them up to a limit.
+//!
+//! A `Partition` (called `log`) is what the sampler knows about a partition: its `bounds`, when each offset was
+//! `written`, and its `shape`, which has the segments and the write rate for the forecast. A `Counted` has a position,
+//! and optionally the `end` of its sequence, the `total` of records read, the place of the `oldest` unread record, and
+//! how far the end can advance before unread data is removed (`spare`). The *capacity* of a reader is its rate while it
+//! has a backlog. All times are in seconds.
 
 use std::collections::HashMap;
 
@@ -180,6 +186,8 @@ impl Measurement<'_> {
         ReaderTopic { topic: topic.name.to_string(), distance, partitions }
     }
 
+    /// Measures the reader in one partition: its lag, its rates, and when retention or compaction will remove a record
+    /// that it has not read.
     fn partition(
         &mut self,
         seen: &Observation,
@@ -202,6 +210,7 @@ impl Measurement<'_> {
         lag.records = lag.records.map(|records| records.saturating_sub(position.finished));
 
         let first = track.unread.first();
+        // `needed` is the first unread record whose removal would be a loss, and `age` is how long it has waited.
         let needed = if position.offset.is_some() { first } else { first.max(track.needed_from) };
         let age = (lag.records > Some(0) && needed < bounds.stable).then(|| log.written.age_of(needed.0, now));
         track.settled = track.settled.max(needed);
@@ -213,13 +222,16 @@ impl Measurement<'_> {
 
         let mut retention = self.schedule.retention(&topic.settings);
         let mut hold = None;
+        // Retention and compaction wait for this reader, but only up to the limits of the topic. `hold` becomes the
+        // shortest of them, after which an unread record can be removed anyway.
         if seen.kind.holds_retention() {
             let settings = &topic.settings;
             let by_timestamps = settings.sink_retention_ms_limit(self.has_access_rules);
             let limits = [
                 settings.compaction_hold_ms_limit(),
                 settings.hold_ms_limit().filter(|_| settings.is_compacted() || settings.streams),
-                // The other limit of retention is predicted by segments, which is more exact.
+                // If `by_timestamps` is reached first, it is used as `retention.age` below instead. That forecast
+                // follows the segments, and so is more exact.
                 settings.retention_hold_ms_limit().filter(|limit| by_timestamps.is_none_or(|other| *limit < other)),
             ];
             hold = limits.into_iter().flatten().min().map(seconds);
@@ -228,6 +240,8 @@ impl Measurement<'_> {
         let read_rate = track.cursor.read_rate(timing);
         let write_rate = log.shape.write_rate;
         // Retention and compaction wait for a table without a limit, unless it is stalled.
+        // For the other readers, `loss` forecasts the first loss, either if they continue at their rate or if they stop
+        // now.
         let is_safe = position.is_stored || seen.kind == ReaderKind::Table && seen.activity != Activity::Failed;
         let loss = |continues: bool| {
             if is_safe {
@@ -246,6 +260,8 @@ impl Measurement<'_> {
         Distance { write_rate: Some(write_rate), ..track.cursor.distance(lag, catch_up, loss, timing) }
     }
 
+    /// Measures a reader with a counted position. Its unit is not known, so the forecast uses `speed`: the seconds of
+    /// input that the reader processes in one second. The input itself always has the speed 1.
     fn counted(&self, seen: &Observation, counted: &Counted, track: &mut CountedTrack) -> Distance {
         let (counted, has_moved) = track.advance(*counted, seen.activity);
         let timing = self.timing;
@@ -342,6 +358,8 @@ impl PartitionTrack {
         // A consumer can lose records and continue after them between two samples. Its rate shows that it has not read them.
         let rate = self.cursor.read_rate(timing).filter(|rate| *rate > 0.0 && self.cursor.has_backlog);
         let expected = rate.map(|rate| rate * (timing.now - self.cursor.moved));
+        // If it has passed more than twice as many removed offsets as its rate explains, only the expected ones count
+        // as read.
         let reached = match earlier.zip(expected) {
             Some((earlier, expected)) if (start.min(current).0 - earlier.0) as f64 > 2.0 * expected + 1.0 => {
                 Offset(earlier.0 + expected as i64)

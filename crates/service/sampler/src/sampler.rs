@@ -228,7 +228,8 @@ impl SamplerInner {
         let mut memory = self.memory.lock();
         let now = self.timing().now;
         let applied = Some(self.applied());
-        // If a reader has begun to retry, the whole pause counts as its stall.
+        // The pause stays below the stall time. A reader that begins to retry during it is counted as blocked for the
+        // whole pause, and would otherwise be reported as stalled at once.
         let pause_max = (self.interval() * IDLE_INTERVALS_MAX).min(self.parts.options.stall / 2);
 
         let mut latest = self.latest.lock();
@@ -253,6 +254,8 @@ impl SamplerInner {
         let catalog = shards.catalog();
         let mut timing = self.timing();
 
+        // If the clock was set back by more than an interval, the earlier samples are discarded. A smaller step back is
+        // ignored.
         let previous = memory.time.filter(|previous| *previous <= timing.now + timing.interval);
         if previous.is_none() {
             memory.begin(shards, timing.now);
@@ -291,6 +294,8 @@ impl SamplerInner {
         Sample { time_ms, node, has_access_rules, topics, readers, stuck: measurement.stuck, flows }
     }
 
+    /// Collects the present position of each reader. `flows` receives what each view, sink, source and subscription
+    /// reads and writes.
     fn observe(&self, memory: &mut Memory, flows: &mut Vec<Flow>) -> Vec<Observation> {
         let SamplerParts { shards, store, subscriptions, sources, node, .. } = &self.parts;
         let definitions = shards.of_metadata().definitions();
@@ -319,6 +324,8 @@ impl SamplerInner {
         all
     }
 
+    /// Predicts the next retention check and the next *checkpoint*, at which the server saves its state and writes
+    /// recent records to segments. The forecast of losses needs both, because retention can act only then.
     fn schedule(&self) -> Schedule {
         let shard = self.parts.shards.of_metadata();
         let options = &self.parts.options;
@@ -356,7 +363,8 @@ impl SamplerInner {
 }
 
 impl Memory {
-    /// At the start, and after the clock was set back. The stored history of the log tells when old records were written.
+    /// Discards the earlier samples. It is called at the start, and after the clock was set back. The log remembers
+    /// where each partition ended at some past times, which tells when its old records were written.
     fn begin(&mut self, shards: &Shards, now: f64) {
         self.readers.clear();
         self.partitions.clear();
@@ -402,6 +410,8 @@ impl Memory {
     }
 }
 
+/// Whether nothing is written, no reader has work, and nothing is *stuck*, as a blocked reader or an old open
+/// transaction is.
 fn is_idle(sample: &Sample) -> bool {
     sample.stuck.is_empty()
         && sample.topics.iter().all(|topic| topic.write_rate <= 0.0)

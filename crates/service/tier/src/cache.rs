@@ -142,7 +142,8 @@ impl ChunkCache {
         let cache = Arc::downgrade(self);
         self.bucket.runtime.spawn_blocking(move || {
             while let Some(cache) = cache.upgrade() {
-                // The directory is empty. A request for a missing object would be denied under some access policies.
+                // Listing the empty directory `probe` tests whether the bucket answers. A request for a missing object
+                // would not do, because some access policies deny it.
                 if cache.bucket.list("probe").is_ok() {
                     cache.state.lock().outage = None;
                     return;
@@ -191,8 +192,9 @@ impl Drop for Download {
     }
 }
 
-/// A recently written stream is read on a thread that serves connections, although its first events can be in the
-/// bucket. The other connections must move to another thread then.
+/// Runs `wait` without blocking other tasks. An event stream that was written recently is read directly on a thread
+/// that serves connections, although its first events can be in the bucket. During such a download, the other
+/// connections must move to another thread.
 fn blocking<T>(wait: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),

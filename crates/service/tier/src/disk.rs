@@ -93,6 +93,7 @@ impl Disk for TieredDisk {
         let damaged = self.damaged;
         let chunks = match read_list(&chunk_list_path(&path)) {
             Ok(chunks) => positioned(&chunks),
+            // For a repair, a file with a damaged chunk list opens as an empty file.
             Err(error) if error.kind() == ErrorKind::InvalidData && damaged == DamagedChunks::ReadAsZeros => Vec::new(),
             Err(source) => return Err(DiskError { source, ..missing }),
         };

@@ -6,6 +6,11 @@
 //! an earlier state needs them. A mark states a fact that stays true, so a late write by a deposed leader is harmless.
 //! A restore or a failover that loses entries begins a new *timeline*, which uses the lost LSNs again. So a mark also
 //! names the timeline of its erasure.
+//!
+//! `Tier` (in `tier.rs`) connects one *shard*, a replicated log, on this member to the object store. Its `bucket` is
+//! the directory of that shard there. Only shard 0 (`MAIN`) stores the rules, and `rules_stored_to` remembers up to
+//! which LSN it has done so. The other shards are *data shards*, with the records of some partitions. `seal` encodes an
+//! object with a checksum.
 
 use std::sync::atomic::Ordering;
 

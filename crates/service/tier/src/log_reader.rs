@@ -2,6 +2,12 @@
 //!
 //! `daybook restore --follow` uses this to keep a read-only copy current. A promotion and a recovery use it to get the
 //! entries that their member has missed. It only lists and downloads objects, so the other cluster is not affected.
+//!
+//! `Tier` (in `tier.rs`) connects one *shard*, a replicated log, on this member to the object store. Its `bucket` is
+//! the directory of that shard there. The log is stored as *parts*, objects with consecutive entries. Parts of
+//! different leaders can overlap, so an entry is identified by its Raft term and its LSN, and `read` tries each part
+//! that can continue the log. A *restore point* is a copy of the shard's whole state at one entry. In a *promotion* or
+//! a *recovery*, members take over from a cluster or a region that is lost.
 
 use std::collections::VecDeque;
 

@@ -18,6 +18,11 @@
 //! Invariants:
 //! - A part has at most [`PAGES_MAX`] pages, with at most 1.5 times the size of its base.
 //! - A part without patches has no bytes of earlier entries. An erasure relies on this.
+//!
+//! A *page* is a compressed object with entries, and a `Chunk` names such an object by its content. `Upload` (in
+//! `upload.rs`) stores new objects, and its `existing` says whether an earlier one may still be used. A patch is
+//! computed from the *hashes* of the earlier entries, so these need not be downloaded while a `HashCache` has them. An
+//! *erasure* removes the data of a person, including its bytes in the bucket.
 
 mod hash_cache;
 #[cfg(test)]

@@ -154,6 +154,7 @@ impl BucketRestore {
             let root = Bucket::connect(self.options.url.as_ref().unwrap_or(&self.url), &self.options.bucket)?;
             let own = own.insert(of_cluster(&root, &data.cluster_id, data.shard));
             disk = tiered_disk(own, &self.options, data, DamagedChunks::Fail)?;
+            // This empty file lets the new data directory write to the bucket as its owner.
             replace(&data.path.join(&dir), TAKE_OVER_FILE, &[])?;
         }
         let kv = Arc::new(self.copy_point(point, data, views_dir, own.as_ref(), progress)?);
@@ -177,7 +178,8 @@ impl BucketRestore {
     ) -> Result<RestoredShard, RestoreError> {
         let mut shard = self.data_shard(data.shard)?;
         if self.first_lsn_max < Lsn(u64::MAX) {
-            // The damaged restore point can be one of this shard.
+            // The user has excluded later restore points, but that LSN is one of shard 0. The damaged point can be one
+            // of this shard, so begin with its earliest point that reaches `at`.
             let earliest = shard.restorable().into_iter().find(|range| (range.first..=range.last).contains(&at));
             shard.first_lsn_max = earliest.map_or(at, |range| range.first);
         }
@@ -200,6 +202,8 @@ impl BucketRestore {
         found.ok_or_else(|| RestoreError::OutOfRange { url: self.url.clone() })
     }
 
+    /// Creates the index store, the state of the views and the files of the restore point `id`. If `own` is given,
+    /// which is the new cluster's directory in the bucket, closed segments are copied there instead of to the disk.
     fn copy_point(
         &self,
         id: PointId,
@@ -271,6 +275,8 @@ impl BucketRestore {
                 records = self.entries_after(last)?.into_iter();
             }
             let Some(record) = records.next() else {
+                // No part continues the log. That is its end, unless a later LSN was requested or the bucket has later
+                // entries.
                 let mut ends =
                     self.parts.iter().map(|part| part.last).chain(self.points.iter().map(|point| point.entry));
                 if matches!(target, RestoreTarget::Lsn(_)) || ends.any(|end| end > last) {

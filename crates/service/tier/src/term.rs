@@ -4,6 +4,11 @@
 //!
 //! Restore points and the log are ordered by term. An old copy that takes over can lead in a term that the original has
 //! used too. Its entries would be mixed with the original's in a restore, or expire as the older ones.
+//!
+//! `Tier` (in `tier.rs`) connects one *shard*, a replicated log, on this member to the object store. Its `bucket` is
+//! the directory of that shard there. `claimed_term` is the last term that this process has claimed. `Worker` (in
+//! `worker.rs`) does the periodic uploads, and its `control` can make the shard begin a new term. A *restore point* is
+//! a copy of the shard's whole state in the bucket, and a `LogPart` is an object with some entries of its log.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +20,7 @@ use crate::references::Listing;
 use crate::tier::Tier;
 use crate::worker::Worker;
 
-/// Each start of the original has used one term. Skipping a term takes a few fsyncs.
+/// Limits how many terms a node skips, because each takes a few fsyncs. The original has used one term for each start.
 const SKIPPED_TERMS_MAX: u64 = 10_000;
 
 /// The highest term in the bucket, and the name of an object that has it.
@@ -51,6 +56,7 @@ impl Worker {
         }
 
         tracing::warn!(term = used.0, "the bucket has a later history of this node; continuing in a new term");
+        // From now on, the bucket can have entries with this node's terms and LSNs that are not its own.
         self.tier.has_other_history.store(true, Ordering::Release);
         while self.shard.leads().is_some_and(|leadership| leadership.term <= *used) {
             self.stop.look()?;

@@ -192,7 +192,10 @@ impl Tier {
         let stop = Stop::default();
         let checking = Arc::clone(&self).check_writes(main.clone(), control.clone());
         let mut status = shard.status();
+        // `led` has the last term in which this member has led. At the stop, the log thread uploads the rest of that
+        // term.
         let (leading, led) = tokio::sync::watch::channel(None);
+        // The `Archiver` uploads the log, and the `Worker` does the other periodic work.
         let mut archiver = Archiver { tier: Arc::clone(&self), shard: shard.clone(), wal, position: None };
         let mut worker = Worker {
             tier: Arc::clone(&self),
@@ -244,6 +247,8 @@ impl Tier {
                 () = checking => {}
             }
 
+            // The log thread gets a limited time for its last upload, and signals its end by dropping `archiving`.
+            // Dropping `running` then closes the bucket, so that no request keeps the threads waiting.
             running.stop.request_stop();
             let _ = tokio::time::timeout(STOP_WAIT_MAX, archived).await;
             drop(running);
@@ -251,7 +256,8 @@ impl Tier {
                 tracing::error!(%error, "a thread of the object-store tier panicked");
             }
 
-            // The process continues when a replica has moved away.
+            // If the shard has only moved to another member, this process continues, and must not report its old
+            // values.
             metrics::gauge!("daybook_tier_pending_bytes", self.labels()).set(0.0);
             metrics::gauge!("daybook_tier_local_bytes", self.labels()).set(0.0);
             metrics::gauge!("daybook_tier_bucket_only_bytes", self.labels()).set(0.0);

@@ -18,6 +18,11 @@
 //!
 //! The caller must record the chunks that it receives before the next list is published: in a restore point, or in a
 //! *chunk list*, which is the local file that stands for an uploaded one.
+//!
+//! A *restore point* is a copy of the whole state in the bucket, and refers to chunks too. `Ownership` detects whether
+//! another copy of this data directory has published a list under the same node id, and numbers the lists.
+//! `incoming_dir` has a snapshot that is arriving from another member, and `POINT_FILE` lists the chunks of the last
+//! restore point that this member took.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
@@ -145,6 +150,7 @@ impl Uploader {
         }
         let list = ReferenceList { held: self.local_chunks()?, wanted: wanted.into_iter().collect() };
         let current = listing.current().get(&self.node).copied();
+        // The check fails if this directory must not write. `Ok(true)` means that it takes over from another copy.
         let checked = self.ownership.check(current, listing.lists.is_empty() && list != ReferenceList::default());
         self.has_other_history.fetch_or(matches!(checked, Ok(true)), Ordering::AcqRel);
         self.is_owner.store(checked.is_ok(), Ordering::Release);
@@ -183,6 +189,7 @@ impl Uploader {
         }
 
         self.publish(&wanted | &of_point)?;
+        // This is the second check. Only the chunks that are still referred to after the publication may be shared.
         let mut shared = match wanted.is_empty() {
             true => wanted,
             false => self.held_by_others(is_removed, |chunk| wanted.contains(chunk))?,

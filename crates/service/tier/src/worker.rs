@@ -7,6 +7,11 @@
 //! Files are stored as *chunks*, and a local *chunk list* names those of one file. Each member *publishes* a reference
 //! list with all chunks that it uses, and to *collect* is to delete the others. `MAIN`, or shard 0, is the main log. A
 //! *data shard* is a further log with the records of some partitions.
+//!
+//! `Tier` (in `tier.rs`) has the shard's directory in the bucket, and the `uploader`, which publishes the reference
+//! list. Before a leader writes, it *claims* its Raft term: it checks that no other process has stored anything in that
+//! term or a later one (`term.rs`). An *erasure* removes the data of a person, also from the bucket
+//! (`worker/erase.rs`). The argument of `follow_erasures` says whether this member leads.
 
 mod erase;
 mod evict;
@@ -92,7 +97,8 @@ impl Worker {
             return Ok(());
         }
 
-        // Background readers must know at once which segments they would have to download.
+        // This call also notes in each partition which segments are only in the bucket. Background readers need that at
+        // once, so it comes before the check whether this member has caught up.
         let files = self.closed_files()?;
         if !status.caught_up {
             return Ok(());
@@ -210,7 +216,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns false if the time is in doubt.
+    /// Deletes the expired restore points, and then the chunks that nothing refers to. Returns false, and deletes
+    /// nothing, while the clock is not trusted, because a wrong time could expire points that are needed.
     fn collect(&mut self) -> Result<bool, TierError> {
         let Tier { bucket, options, .. } = &*self.tier;
         let Some(now) = self.shard.clock().trusted_ms() else { return Ok(false) };

@@ -13,6 +13,15 @@
 //!
 //! After a crash, compaction resumes from the offset recorded in the files. A tombstone is removed only below that
 //! offset, where no earlier record of its key remains.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `self.shard` is the
+//! main shard, `failed` has the partitions that wait after a failure, and `leader` returns a handle for proposals if
+//! this member leads the holder. A *checkpoint* saves the state of a shard, including its list of segments. The *dirty*
+//! offsets are those that were never compacted, and `Pace` limits the bytes per second.
+//!
+//! `KeyRanges` remembers the lowest and highest key of each batch, so that a rewrite can skip the batches without a key
+//! of the key map. `OmittedValues` recognizes *partial* records, in which a database has omitted unchanged values. Such
+//! a record cannot supersede one that has these values.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -143,6 +152,7 @@ impl Worker {
     /// The shard on this member that has all records of the partition.
     pub(crate) fn only_holder(&self, partition: PartitionId) -> Option<ShardHandle> {
         let holder = self.shard.holder(partition, self.shard.partition(partition)?.start_offset)?;
+        // A placement means that the newer records of the partition are in another shard.
         holder.placement(partition).is_none().then_some(holder)
     }
 
@@ -165,6 +175,7 @@ impl Worker {
             return plan_for(look);
         }
         holder.leads()?;
+        // The topic of a table can be compacted *early*, before its segments are full (`early_compaction.rs`).
         if let Ok(Some(early)) = self.plan_early(topic, &files, look, holds) {
             return Some(early);
         }
@@ -182,7 +193,8 @@ impl Worker {
         }
     }
 
-    /// The first offset that compaction must leave to the readers of a partition.
+    /// The first offset that compaction must leave to the readers of a partition. The `limited` hold, which is that of
+    /// views and sinks, does not protect records that are older than the topic's limit for such holds.
     fn first_held(&self, holds: &HoldList, topic: &Topic, files: &PartitionFiles) -> Option<Offset> {
         let mut held = holds.limits.apply(holds.of(topic, files.id()), files.id(), topic.settings.hold_ms_limit());
         if let Some(from) = held.limited
@@ -237,6 +249,8 @@ impl Worker {
         let stop = self.stop.or_closed(holder.status());
         let mut pace = Pace::new(self.options.bytes_per_second_max, stop.clone());
         let mut takeover = Takeover::new(holder.clone(), self.runtime.clone(), stop.clone());
+        // Segments of an earlier rewrite still wait for their checkpoint. Install them first, so that this pass reads
+        // them.
         if files.has_unpublished_rewrites() {
             takeover.add(&files, 0);
             takeover.wait()?;
@@ -252,6 +266,8 @@ impl Worker {
         }
 
         let Some(decided) = self.decide(holder, partition, to, files.compacted_to(), &stop)? else { return Ok(gone) };
+        // A table can still need a tombstone that has expired, because it also deletes a row in another partition or
+        // with another spelling of its key (`needed_tombstones.rs`).
         let expired = files.compacted_to().min(decided.tombstones_below);
         let (needed_tombstones, tombstones_below) =
             self.needed_tombstones(holder, topic, partition, expired, &mut pace)?;

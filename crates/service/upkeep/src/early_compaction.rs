@@ -7,6 +7,13 @@
 //! So a topic with `daybook.compaction.delay.ms` is compacted early, also inside its last segment, but only as far as
 //! all known readers have come. A consumer that never returns must not fill the disk. Therefore Kafka's rule still applies
 //! when the records that wait would fill a segment, by their size or by their age. `holds.rs` says for whom that rule waits.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `compact.rs` calls
+//! this file while it chooses the next partition. A `Compactable` has the segments and offsets of that partition, and
+//! the *dirty* records, from `dirty_from` on, were never compacted. One *pass* compacts as many of them as fit into the
+//! *key map*, which has the latest offset of each key. `time_for_age` is the present time, as far as the clock can be
+//! trusted. A rewritten segment is installed by a *checkpoint*, which saves the state of the log. Records before
+//! `local_from` are only in object storage.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -52,6 +59,7 @@ impl Worker {
         if from < files.tiered_offsets().local_from || stored_bytes(files, from..end)? < EARLY_BYTES_MIN {
             return Ok(None);
         }
+        // Some reader of this topic needs the records that later ones have replaced, which compaction would remove.
         if self.options.holds.needs_replaced_records(topic.name.as_str()) {
             return Ok(None);
         }

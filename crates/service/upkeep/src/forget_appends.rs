@@ -4,6 +4,11 @@
 //! the records of a key across partitions. In a compacted topic, that list would grow with all writes, and not with the
 //! number of keys. So after a compaction, the leader finds the appends of which no record is left, and proposes
 //! `ForgetAppends`.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `self.shard` is the
+//! main log, which has that list: `append_lsns` returns a part of it, with the first offset of each append. An *LSN* is
+//! the number of an entry of that log. `leader` returns a handle for proposals if this member leads the partition, and
+//! `Pace` limits the bytes that are read per second.
 
 use std::ops::Range;
 
@@ -33,7 +38,8 @@ impl Worker {
 
         let mut from = Offset(0);
         loop {
-            // The last append only shows where the one before it ends.
+            // An append ends where the next one begins. So the last one of this part is not judged, and begins the next
+            // part.
             let appends = main.append_lsns(partition, from..to)?;
             let Some(&(end, _)) = appends.last().filter(|_| appends.len() >= APPENDS_MIN) else { return Ok(()) };
 

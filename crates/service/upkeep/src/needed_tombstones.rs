@@ -8,6 +8,11 @@
 //! For example, the keys `7` and `{"id":7}` can mean the same row. For each table, the search first puts the rows of
 //! the expired tombstones into a `KeyMap`, a map of limited size from keys to offsets. It then reads all partitions for
 //! a remaining record of these rows.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. It cannot decode
+//! keys, so its `options` have two functions from the SQL layer. `row_identities` returns an `IdentifyRows` for the
+//! tables of a topic that need one. `has_keyed_table` says whether any table keeps the last row of each key. `Pace`
+//! limits the bytes that are read per second.
 
 use std::ops::Range;
 
@@ -48,6 +53,7 @@ impl Worker {
         let name = topic.name.as_str();
         let failed = |cause| CleanerError::Keys { cause };
         let mut tables = (self.options.row_identities)(&self.shard, name).map_err(failed)?;
+        // Even if the bytes of a key identify its row, a tombstone can delete a row in another partition.
         if tables.is_empty() && topic.partitions > 1 && (self.options.has_keyed_table)(&self.shard.definitions(), name)
         {
             tables.push(Box::new(|records, _| {
@@ -76,6 +82,8 @@ impl Worker {
                 let result = Self::for_each_batch(shard, searched, ends.start_offset..end, pace, |mut records| {
                     records.retain(|record| record.key.is_some() && record.value.is_some());
                     for (row, record) in identify(&records, searched).map_err(failed)?.iter().zip(&records) {
+                        // In its own partition, a tombstone deletes only earlier records. In another one, any record of
+                        // the row counts.
                         if searched != partition || tombstones.latest(row) > Some(record.offset) {
                             needed.extend(tombstones.remove(row));
                         }
@@ -83,6 +91,7 @@ impl Worker {
                     Ok(())
                 });
                 match result {
+                    // Without that partition, no tombstone is known to be unneeded. The offset 0 keeps all of them.
                     Err(CleanerError::Read(ReadError::Unavailable { .. })) => return Ok((Vec::new(), Offset(0))),
                     result => result?,
                 }

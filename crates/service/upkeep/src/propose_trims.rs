@@ -6,6 +6,12 @@
 //!
 //! Such a reader *holds* the records that it has not processed. `self.shard` is the main shard, which has the topics
 //! and takes all these commands. A partition can be stored in a data shard instead, whose leader then checks it.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `hold_list` returns
+//! the holds of all readers. For one partition, `unlimited` is the first offset that a running table needs, and
+//! `limited` the first that a view, a sink or a stalled table needs. `holds.limits.apply` ends the limited holds of
+//! records that are older than the topic allows. `leader` returns a handle for proposals if this member leads a shard.
+//! A *checkpoint* saves the state of a shard to the disk.
 
 use daybook_command::TrimPartition;
 use daybook_handle::ShardHandle;
@@ -63,6 +69,7 @@ impl Worker {
             let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
             for id in topic.partition_ids().filter(|id| shards.contains(&shard_of(*id))) {
                 // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
+                // This first call ignores all holds.
                 let Some(expired) = self.start_kept(id, limits, for_sinks, PartitionHolds::default()) else { continue };
                 let held = holds.limits.apply(holds.of(topic, id), id, topic.settings.retention_hold_ms_limit());
                 let start = self.start_kept(id, limits, for_sinks, held);
@@ -89,7 +96,9 @@ impl Worker {
         Ok(())
     }
 
-    /// The time at which to decide whether a record is older than `age_ms`. While the clock is in doubt, no record is.
+    /// The time to use as the present when deciding whether a record is older than `age_ms`. It is earlier than the
+    /// clock if a forward jump of that clock would make records look too old. While the clock is not trusted, it is 0,
+    /// so that no record is old.
     pub(crate) fn time_for_age(&self, age_ms: i64) -> TimestampMs {
         let Some(now_ms) = self.clock.trusted_ms() else { return TimestampMs(0) };
         let cutoff = self.shard.expired_before(TimestampMs(now_ms.saturating_sub(age_ms)));

@@ -3,6 +3,12 @@
 //!
 //! This removes no record. So it needs no decision in the log, waits for no reader, and also serves topics that are not
 //! compacted. Each member does it for its own files, in the topics that have `daybook.compaction.delay.ms`.
+//!
+//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `small_batches` has
+//! its counts for each partition, and `failed` the partitions that wait after a failure. `only_holder` returns the
+//! replicated log (*shard*) that has all files of a partition, and `rewrite` copies segments through a filter (both are
+//! in `compact.rs`). A `Takeover` waits for the next *checkpoint*, which saves the state of that shard and installs the
+//! rewritten files. Until then they are *unpublished*. `Pace` limits the bytes per second.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -73,7 +79,7 @@ impl Worker {
         }
         let Some(segment) = counted.next_due(&files, settings)? else { return Ok(false) };
 
-        // After a failure, the batches must be found again.
+        // The count returns to the start of the segment, so that its batches are found again if the rewrite fails.
         *counted = SmallBatches { next: segment.base_offset, ..SmallBatches::default() };
         let stop = self.stop.or_closed(holder.status());
         let mut filter = MergeFilter { settings, pace: Pace::new(self.options.bytes_per_second_max, stop.clone()) };

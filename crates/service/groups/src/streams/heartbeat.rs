@@ -4,6 +4,16 @@
 //! A joining member sends the application's *topology*, which lists the topics that its parts read and write. The
 //! server derives *tasks* from that. Each heartbeat then updates the member, computes a new assignment if needed, and
 //! answers with the tasks that the member may run now.
+//!
+//! `StreamsGroup` (in `streams.rs`) is one such group, as its coordinator keeps it in memory. Its `epoch` increases
+//! (`bump_epoch`) whenever a new assignment is needed. `resolved` is the topology matched with the existing topics, and
+//! `gathering_since` is set while a new group waits for further members. `changes` notes which of its records must be
+//! written to the log. Each `Member` has a `target` with the tasks that it should have in the end, those that are
+//! `assigned` now, and those that it must give up (`to_revoke`). `reconcile.rs` moves the tasks.
+//!
+//! The epoch in a request is 0 to join, -1 to leave, and -2 (`AWAY`) if a static member leaves but will return.
+//! `is_none` is true for both negative values. The *endpoints* tell the clients which instance of the application has
+//! which partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -224,6 +234,7 @@ impl StreamsGroup {
                 return Err(GroupError::OtherTopology);
             }
             self.topology = topology.clone();
+            // This makes the same heartbeat resolve the new topology, and assign its tasks without the usual pause.
             self.resolved.version = None;
             self.target_made_at = None;
             self.bump_epoch();

@@ -3,6 +3,14 @@
 //! The *target assignment* says which member should have which task in the end. It is computed again when the members
 //! or the tasks have changed. Each heartbeat then moves its sender towards the target: the member first gives up the
 //! tasks that it loses, and gets a new task only when its previous holder has given it up.
+//!
+//! `StreamsGroup` (in `streams.rs`) is one such group, as its coordinator keeps it in memory. A new assignment is due
+//! while its `epoch` differs from `target_epoch`. `resolved` is the application's topology matched with the existing
+//! topics, which gives the number of tasks of each subtopology. `endpoints` caches which instance has which partitions,
+//! and `None` clears that cache. `changes.all` makes the coordinator store the whole group again.
+//!
+//! A member *holds* its `assigned` tasks, and also those that it was told to give up (`to_revoke`), until it no longer
+//! reports them as `owned`. If that takes too long, `Timer::Rebalance` fires.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +34,7 @@ impl StreamsGroup {
         if *task_counts != self.task_counts || configs.standby_replicas != self.standby_replicas {
             self.task_counts = task_counts.clone();
             self.standby_replicas = configs.standby_replicas;
+            // The new tasks are assigned at once, without the usual pause between two assignments.
             self.target_made_at = None;
             self.bump_epoch();
         }

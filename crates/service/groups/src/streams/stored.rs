@@ -1,6 +1,11 @@
 //! Converts a Kafka Streams group (KIP-1071) into the records that the log stores, and back: one for the group with its
 //! topology, and one for each member with its tasks. So the members keep their tasks after a restart or a change of
 //! leader.
+//!
+//! `StreamsGroup` (in `streams.rs`) is one such group, as its coordinator keeps it in memory. `epoch` increases when a
+//! new assignment is needed, and `target_epoch` is the one for which the last assignment was made. The coordinator uses
+//! `Storable` to write only the records that `changes` names. The timers and `resolved`, which matches the topology
+//! with the existing topics, are not stored.
 
 use std::sync::Arc;
 
@@ -61,6 +66,7 @@ impl StreamsGroup {
         group.resolved = group.topology.resolve(topics);
         for member in records.read_members(|id, member: Member| Member { id, ..member })? {
             group.timers.set(Timer::Session(member.id.clone()), now.plus(member.session_timeout_ms));
+            // The member was told to give up these tasks, and must confirm that within its rebalance timeout.
             if !member.to_revoke.is_empty() {
                 group.timers.set(Timer::Rebalance(member.id.clone()), now.plus(member.rebalance_timeout_ms));
             }

@@ -9,6 +9,11 @@
 //! shards. `wanted` are the members that the plan of a shard names, and `voters` those that already have it. A *spare*
 //! is a member that could get it. A *draining* member is being removed, and one is *paused* after a move to it was
 //! stopped.
+//!
+//! `Layout` is defined in `shard_placement.rs`, and is only a copy for planning. A host `works` if it is in sync with
+//! the main log and has served clients. The `changeable` shards have a working majority. `replaced` returns the members
+//! of a shard with one of them exchanged for the best spare, and `assume` enters such a list into the copy, so that
+//! later checks count its space.
 
 use daybook_command::REPLICAS;
 use daybook_types::NodeId;
@@ -105,6 +110,7 @@ impl Layout {
 
     fn refuse_without_room(&self, node: NodeId, shard: &PlacedShard) -> Result<(), ChangeError> {
         // Without another member, the shard shrinks.
+        // A spare that is down may have room when it returns. Neither case is a reason to refuse.
         if self.spares(shard).next().is_none() || self.spares(shard).any(|spare| !self.works(spare)) {
             return Ok(());
         }
@@ -133,6 +139,8 @@ impl Layout {
         }
     }
 
+    /// Why `node` cannot take a replica of `shard` now, or `None` if it can. A stopped move to the member delays only
+    /// the repair of that same shard, but all less urgent moves.
     fn obstacle(&self, node: NodeId, shard: &PlacedShard, purpose: Purpose) -> Option<Obstacle> {
         let host = &self.hosts[&node];
         let is_paused = match purpose {

@@ -32,6 +32,12 @@
 //! - A checkpoint never passes an unfinished item, and never decreases.
 //! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
 //! - With pinning, the items of one affinity are with one consumer at a time.
+//!
+//! Each lane has a `DeliveryState` (in `core/lane_progress.rs`) with its *open* items, which are offered but not
+//! finished. Its `floor` is the lowest unfinished number, and its `progress` is how far that is beyond the stored
+//! checkpoint. To *keep* a lane is to store its floor as the checkpoint. `give_back` (in `core/retry_or_park.rs`) makes
+//! an item ready again, or parks it if that is allowed and it was delivered too often. The `Phase` is `History` while
+//! the driver reads old events, and `Live` once it has caught up.
 
 use std::collections::BTreeSet;
 
@@ -279,6 +285,7 @@ impl Group {
         }
     }
 
+    /// The consumer that gets the next item. The argument of `next_with_room` says whether the consumers take turns.
     fn choose(&mut self, affinity: Option<u64>) -> Option<ConsumerId> {
         match (self.policy.strategy, affinity) {
             (Strategy::Pinned, Some(affinity)) => {

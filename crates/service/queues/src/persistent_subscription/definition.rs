@@ -3,6 +3,11 @@
 //!
 //! The log stores this definition as JSON. This file also validates it, and converts it into the filter for the event
 //! store and the policy for delivery.
+//!
+//! A persistent subscription is a work queue over events, which the consumers of a *group* share. Its *checkpoint* is
+//! the event from which delivery resumes. An event that they cannot process is *parked* in a separate stream. The
+//! *version* of an event is its number in its stream, and its *position* is its number among all events. The *category*
+//! of the stream `order-17` is `order`.
 
 use std::fmt;
 

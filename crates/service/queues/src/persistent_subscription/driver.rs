@@ -184,7 +184,8 @@ impl Subscriptions {
         let mut info: Info = self.ask(name, |answer| Request::Info { answer }).await?;
         let parked = Parked::new(self.inner.store.clone(), name.parked_stream()?);
         let (first, end) = parked.range().await?;
-        // Replayed events stay in the parked stream until they are settled, but are not reported as parked.
+        // The task has put the next number to replay into `info.parked`, which becomes a count here. The events before
+        // that number stay in the parked stream until they are acknowledged, but are not reported as parked.
         info.parked = end - first.max(info.parked).min(end);
         Ok(info)
     }
@@ -295,6 +296,7 @@ impl Subscriptions {
         }
     }
 
+    /// The progress of a subscription as the log has it.
     fn kept(&self, name: &SubscriptionName) -> Result<SubscriptionProgress, ManageError> {
         let text = name.to_string();
         let kept = self.inner.store.shard().subscriptions().into_iter().find(|(other, _)| *other == text);

@@ -4,6 +4,10 @@
 //! One table has their names, defaults and valid values, for all kinds of groups. The handlers of config requests use
 //! it to check and describe them. [`GroupSettings`] has the values that apply to one share group: its own, or else the
 //! defaults of the server.
+//!
+//! A *share-partition* is the progress of one share group in one partition (KIP-932), and its *start offset* is the
+//! first unfinished record. A *dead letter* is a record in another topic that reports a record which the group could
+//! not process. `Settings` has the defaults and limits of the server.
 
 use daybook_handle::ConfigsOfGroup;
 use daybook_types::TopicName;

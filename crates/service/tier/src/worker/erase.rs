@@ -14,6 +14,16 @@
 //!
 //! A restore or a recovery begins a new cluster, with its own directory below the same URL. A cluster never changes the
 //! directory of another one, which may still be running. So it reports each such directory as out of reach.
+//!
+//! `Worker` (in `worker.rs`) does the periodic work with the bucket for one *shard*, a replicated log, on this member.
+//! `self.shard` is that shard, and `self.tier` has its directory in the bucket, its local directory and its options.
+//! `self.main` is shard 0 (`MAIN`), which has the erasures. The other shards are *data shards*, with the records of
+//! some partitions, and `positions_of` gives the entry of each that shard 0 has reached. `owners` are the members that
+//! publish a list of the chunks that they use, and `collect` deletes the chunks that nothing refers to.
+//!
+//! A *mark* is an object whose name says that a fact holds for all erasures up to an LSN. A *location* is a place that
+//! can have erased data, and the user sees a report for each. `erased_to` is the last erasure that is done in this
+//! member's own files. The *restore window* is the time for which restore points are kept.
 
 use std::collections::BTreeSet;
 
@@ -45,10 +55,13 @@ pub(crate) struct ErasureProgress {
 }
 
 impl Worker {
-    /// Sends no request if all erasures are done, also in the directories of other clusters. `leads` means that the term is claimed.
+    /// Takes the steps that are possible now. It sends no request if all erasures are done, also in the directories of
+    /// other clusters. `leads` means that this member is the leader, and has checked that no other process uses its
+    /// term.
     pub(super) fn follow_erasures(&mut self, leads: bool) -> Result<(), TierError> {
         let erasures = self.main.erasures();
-        // First, so that an erasure never appears to be finished without these locations.
+        // The other clusters are reported first. Otherwise an erasure could appear to be finished before they are
+        // listed.
         self.report_other_clusters(erasures.last_lsn())?;
         if erasures.last_lsn() <= self.erased.done {
             self.report_erasures(NOT_CLEANED);
@@ -160,6 +173,8 @@ impl Worker {
     fn take_clean_point(&mut self, marks: &Marks, mut cleaned: Lsn) -> Result<(), TierError> {
         let marked = marks.last_clean(|_| true);
         let released = marks.last(Fact::Released(self.tier.owner));
+        // `known` is the last erasure for which no new point is needed: this process has taken one, or the bucket has
+        // one and this member has released its old chunks.
         let known = self.erased.own_point.max(marked.min(released));
         if cleaned <= known || (self.tier.shard == MAIN && self.tier.views.get().is_none()) {
             return Ok(());
@@ -182,6 +197,8 @@ impl Worker {
     /// Stops referring to chunks with erased data, and writes the mark `Released`. A pinned checkpoint, as for a
     /// running backup, can still need those chunks, so this waits until there is none.
     fn release(&self, marks: &Marks, cleaned: Lsn) -> Result<(), TierError> {
+        // `POINT_FILE` lists the chunks of the last restore point that this member took. While it exists, the member
+        // can release only the erasures of which that point is clean.
         let has_point = self.tier.shard_dir.join(POINT_FILE).try_exists()?;
         let erasure = if has_point { self.erased.own_point } else { cleaned }.min(self.shard.erased_to());
         let fact = Fact::Released(self.tier.owner);

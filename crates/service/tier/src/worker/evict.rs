@@ -6,6 +6,11 @@
 //!
 //! An uploaded file has a *chunk list* beside it, which names its objects (*chunks*), and later stands in for it. A
 //! chunk that is noted in `uploader.damaged` makes the next round upload the file again.
+//!
+//! `Worker` (in `worker.rs`) does the periodic work with the bucket for one *shard*, a replicated log, on this member.
+//! `self.shard` is that shard, and `self.tier` has its directory in the bucket, its local directory and its options.
+//! `set_tiered_offsets` tells the readers of a partition how far it is uploaded, and from which offset on it is local.
+//! `options.share` gives this shard's part of a limit that applies to the whole node.
 
 use std::fs;
 use std::path::PathBuf;

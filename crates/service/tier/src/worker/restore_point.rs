@@ -7,6 +7,14 @@
 //! To *pin* a checkpoint keeps its files from being deleted. The *index store* has the state other than records. Its
 //! entries and those of the views are stored as *patches* to the previous restore point where possible. A *data shard*
 //! is a further log with its own restore points. The main shard needs each at a certain entry, its *position*.
+//!
+//! `Worker` (in `worker.rs`) does the periodic work with the bucket for one *shard*, a replicated log, on this member.
+//! `self.shard` is that shard, and `self.tier` has its directory in the bucket, its local directory and its options.
+//! `self.main` is the main shard. `tier.views` gives access to the materialized views, and is set only for the main
+//! shard, once they run. Files are stored as *chunks*, and a local *chunk list* names those of a file that is already
+//! uploaded. To `publish` is to store this member's list of the chunks that it uses, which protects them from deletion.
+//! An *erasure* removes the data of a person. A data shard is *abandoned* if an operator has given up its records as
+//! lost.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -51,7 +59,9 @@ impl Worker {
                 || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_patch))
         });
         let damage = self.tier.uploader.lock().damaged.len();
-        // A replay cannot pass the last batches of an abandoned shard if they have not reached the bucket.
+        // A new point is also due when more chunks are known to be damaged, or another data shard was abandoned. A
+        // restore from an earlier point could not pass the last batches of that shard if they have not reached the
+        // bucket.
         let abandoned = self.shard.shard_map().borrow().shards.values().filter(|info| info.is_abandoned).count();
 
         if (is_due || damage > self.damage_at_point || abandoned > self.abandoned_at_point)
@@ -64,7 +74,8 @@ impl Worker {
         Ok(())
     }
 
-    /// The first restore point of a data shard can take hours. Its own leader reports failures.
+    /// Whether each data shard has a restore point at or before its position. If not, the main shard waits without an
+    /// error, because that first point can take hours, and the leader of the data shard reports its own failures.
     fn have_data_shards_begun(&self) -> Result<bool, TierError> {
         for (shard, at) in positions_of(&self.shard) {
             if !Listing::read(&self.tier.bucket_of(shard))?.points.iter().any(|point| point.entry.1 <= at) {
@@ -131,6 +142,7 @@ impl Worker {
         let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
 
         let mut point = RestorePoint { clean_after, ..RestorePoint::default() };
+        // `files` gets the files whose chunk lists do not cover them, and `numbers` their indexes in `point.files`.
         let mut numbers = Vec::new();
         let mut files = Vec::new();
         for file in pinned.files() {
@@ -151,6 +163,7 @@ impl Worker {
         let mut parts = PartWriter {
             upload: &upload,
             bucket: &self.tier.bucket,
+            // A patch keeps the bytes of the previous point, so that must be known to be free of all erased data.
             may_patch: previous.clean_after == last_erasure,
             now: id.time,
             patch_age_ms_max: self.tier.options.patch_age_ms_max,

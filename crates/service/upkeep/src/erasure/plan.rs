@@ -9,6 +9,11 @@
 //! of the records, and their dead letters (*letters*).
 //!
 //! Error messages name records by offset, never by key or value, because those are the data to be erased.
+//!
+//! A *captured* table is one that a source copies from a database into a topic. Its `SchemaHistory` has the names that
+//! its columns had over time, by which keys and fields are also found under earlier names (`renamed_columns.rs`). An
+//! `ErasureRule` selects records in one topic, and `scan` reads a topic and returns what a rule `Matches`. A *dead
+//! letter* is a record in another topic that reports, and can copy, a record that could not be processed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -131,6 +136,8 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     plan.erasure.id = Uuid::new_v4();
 
     let has_streams = topic.settings.streams && matches.records > 0;
+    // The keys themselves can remain after the records are gone, in tombstones or as the names of event streams. They
+    // can be personal data too, so the user gets a warning.
     rule.keeps_keys = rule.fields.is_empty() && (has_streams || matches.has_tombstones || !matches.keys.is_empty());
     if rule.keeps_keys {
         let ErasureLocation { place: location, reason, .. } = ErasureLocation::of_keys(topic, plan.erasure.time);
@@ -138,14 +145,17 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     }
     plan.add(shard, topic, rule.clone(), &matches)?;
 
-    // A topic that is still captured has a table of its own in the database, so the report only names it.
+    // The table can have had other topics before a migration replaced it. They are covered only if all selectors are
+    // keys. A topic that a source still writes belongs to another table of the database by now, so the report only
+    // names it.
     for other in catalog.topics_of_same_table(&request.topic) {
         if written_keys.len() == request.selectors.len() && shard.capturing_source(other.name.as_str()).is_none() {
             plan.add_former_topic(shard, &other, &written_keys, &rule.fields).await?;
         }
     }
 
-    // Apply would add these rules too, but the user must see their records and their views in a dry run.
+    // These rules cover the events that sinks have appended because of the records. The log would add them itself when
+    // it applies the erasure, but the user must see their records and their views in a dry run.
     for caused in catalog.rules_for_caused_events(&rule) {
         let Some(other) = catalog.topic_by_id(caused.topic) else { continue };
         let matches = scan(shard, other, &caused).await?;
@@ -193,7 +203,8 @@ pub async fn reapply(shard: &ShardHandle, erasures: Vec<Erasure>) -> Result<usiz
     Ok(count)
 }
 
-/// Adds rules for the topics that a lost history has deleted and created again, because they have other ids in `catalog`.
+/// A restore loses the end of the log. If a topic was deleted and created again in that part, a rule has an id that the
+/// restored `catalog` lacks. This adds a rule for the earlier topic with the same name.
 pub(super) fn add_predecessors(erasure: &mut Erasure, catalog: &Catalog) {
     for rule in erasure.rules.clone().iter().filter(|rule| catalog.topic_by_id(rule.topic).is_none()) {
         let earlier = catalog.topic(&rule.topic_name).filter(|topic| !erasure.concerns(topic.id));

@@ -6,6 +6,10 @@
 //! The `SchemaHistory` of a topic that a source writes lists the *versions* of its table, each with the names and ids
 //! of the columns at one time. The values of a record have the names of its version. Keys keep their first field names,
 //! so that a rename does not change the key of a row. A path such as `$.after.email` is a list of *steps*.
+//!
+//! A `Request` (in `plan.rs`) asks to erase personal data from a topic. Its `selectors` choose the records, for example
+//! by their keys, and its `fields` are the JSON paths to erase in them. In a record that a source has captured from a
+//! database, the row is below `before` and `after`. A *field* of a column is the name that the stored JSON has for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,6 +127,8 @@ fn named_columns(history: &SchemaHistory, steps: &[String]) -> Option<(usize, BT
     let mut ids = BTreeSet::from_iter(all.filter(|column| column.name.to_lowercase() == *name).map(|column| column.id));
 
     let has_name = |id: &ColumnId| history.name_in(history.current(), *id).map(|now| now.to_lowercase() == *name);
+    // `has_name` is `None` for a dropped column. If a column has the name now, those that were renamed away are not
+    // meant.
     if ids.iter().any(|id| has_name(id) == Some(true)) {
         ids.retain(|id| has_name(id) != Some(false));
     }

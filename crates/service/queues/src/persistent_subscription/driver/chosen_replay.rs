@@ -5,6 +5,10 @@
 //!
 //! A replay takes the oldest links, and only those can be deleted from the parked stream. So one atomic append first moves the
 //! chosen links to the front. The others keep their order.
+//!
+//! `Subscriptions` (in `driver.rs`) manages all subscriptions, each of which runs in its own task. `ask` sends a
+//! request to that task and waits for its answer, `stop` ends the task, and `run` starts a new one. The lock `changes`
+//! serializes such operations. A *link* is a small event that points to another one, which `follow` reads.
 
 use std::collections::BTreeSet;
 
@@ -86,6 +90,8 @@ impl Subscriptions {
             return Err(Invalid::NotParked { number }.into());
         }
 
+        // Unless the chosen links are the oldest, all links get new numbers. That is refused while a connected consumer
+        // can hold an event of an earlier replay under its old number.
         let are_oldest = numbers.iter().zip(waiting..).all(|(number, oldest)| *number == oldest);
         if info.is_replaying || (!are_oldest && first < waiting && !info.connections.is_empty()) {
             return Err(Invalid::ReplayUnfinished.into());
@@ -104,6 +110,8 @@ impl Subscriptions {
 
             let mut links = stream.links(first..end).await?;
             links.sort_by_key(|link| !numbers.contains(&number_of(link)));
+            // This appends the links in their new order, and deletes the old ones. `end - 1` is the expected last
+            // version.
             stream.replace(end - 1, links).await?;
         }
         self.ask(name, |answer| Request::Replay { limit: Some(numbers.len() as u64), answer }).await?

@@ -97,15 +97,19 @@ pub(super) struct Task {
     group: Group,
     start: Instant,
     feed: Feed,
+    // The open reader of new events, which `feed` creates. `None` before the start and after a failure.
     source: Option<Subscription>,
     /// When to read a source again that failed.
     source_due: Option<Instant>,
     source_backoff: Backoff,
     items: HashMap<ItemId, Arc<Item>>,
     items_bytes: usize,
+    // The number of the last event that was read from the source.
     last_known: Option<u64>,
+    // The connected consumers.
     seats: HashMap<ConsumerId, ConsumerSlots>,
     next_consumer: u64,
+    // Is notified when a consumer has disconnected.
     departures: Arc<Notify>,
     /// Gives new consumers a way to reach the task. It is weak, so that the task ends with the last handle.
     requests: mpsc::WeakSender<Request>,
@@ -242,6 +246,7 @@ impl Task {
         }
     }
 
+    /// Removes a consumer, so that its items go to the others. It is told `why`, unless it has left by itself.
     fn put_out(&mut self, id: ConsumerId, why: Option<Ended>) {
         let Some(seat) = self.seats.remove(&id) else { return };
         if let Some(why) = why {

@@ -34,6 +34,11 @@
 //! - An accepted or rejected record is never acquired again.
 //! - No record is acquired more often than the delivery count limit.
 //! - `revision` counts every change of the state that must be stored.
+//!
+//! The records are kept in a `DeliveryState` (in `delivery/delivery_state.rs`), as *runs* of consecutive offsets with
+//! the same status: `Ready` (available), `Held` (locked) or `Parking` (waiting for a dead letter). Finished offsets are
+//! absent. `floor()` is the start offset, and `next()` is the end of the window. `open_below` extends the window with
+//! ready records, `pass` extends it with finished ones, and `join` merges equal neighboring runs.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -280,6 +285,8 @@ impl Window {
                 .collect();
             for (part, deliveries) in parts {
                 let wanted = if ask.exact { length(&part).min(left) } else { length(&part) };
+                // `size` can allow fewer records. It limits a response that has records which are close to the delivery
+                // count limit.
                 let take = size.add(wanted, deliveries, rules.delivery_count_limit);
                 if take == 0 {
                     break 'batches;

@@ -3,6 +3,12 @@
 //!
 //! They change the state of the partition in memory, and the response waits until that state is stored in the log. So
 //! an accepted record is not delivered again after a restart.
+//!
+//! `ShareDelivery` (in `share_group/driver.rs`) delivers the records of all share groups on this node, and `Inner` is
+//! its shared state. It has the *share sessions* of KIP-932, and a `SharePartition` for each group and partition. The
+//! *window* of that has the unfinished records with their locks. `load` reads the window from the log if necessary,
+//! `with` locks it for a change, and `store` writes it in a task. `wake_fetches` lets the waiting fetches of a group
+//! look for records again.
 
 use daybook_types::{GroupId, PartitionId};
 use futures::future::join_all;
@@ -55,8 +61,7 @@ impl ShareDelivery {
         partition.load(inner).await?;
         let now = inner.timer.now();
         partition.with(|window| {
-            // The window has the unfinished records of the partition, with their locks. Expire those locks first, even
-            // if the timer has not fired yet.
+            // A lock whose time is over must not be acknowledged, even if the timer has not fired yet.
             window.expire(&rules, now);
             window.settle(member, &ask.acknowledgements, &rules, now)
         })??;

@@ -3,6 +3,11 @@
 //! The progress in a partition begins with its *start offset*, the first record that is not finished. It can be changed
 //! only while the group has no members. The change is written to the log, and the copies in memory (the *windows*) are
 //! then loaded again.
+//!
+//! `ShareCoordinator` (in `coordinator.rs`) manages the members. Its `groups` are only in memory, and have only the
+//! groups with members. `shard` is the main log, which stores a `SharePartitionState` for each group and partition: the
+//! start offset, and `runs` of later offsets that are done or were delivered before. `delivery` has the windows of this
+//! node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,6 +123,8 @@ impl ShareCoordinator {
     }
 
     async fn alter_offset(&self, group: &GroupId, partition: PartitionId, start: Offset) -> Result<(), ShareError> {
+        // The write succeeds only if the stored epoch is still this one. It sets a new epoch, so that the log refuses
+        // the writes of windows that were loaded before the reset.
         let only_if = self.shard.share_partition(group, partition).map(|state| state.epoch);
         let epoch = only_if.map_or(0, |epoch| epoch.wrapping_add(1).max(0));
         let state = SharePartitionState { epoch, start, runs: Vec::new() };
@@ -136,7 +143,9 @@ impl ShareCoordinator {
         self.change_stored(group, partitions.as_deref(), command).await
     }
 
-    /// Discards the windows on this node. Other nodes notice the change before they use theirs.
+    /// Proposes `command`, and discards the affected windows on this node. Their write locks (`writing`) are held
+    /// meanwhile, so that they store nothing in between. They are discarded after an error too, because the command may
+    /// have been applied. Other nodes notice the change before they use their windows.
     async fn change_stored(
         &self,
         group: &GroupId,

@@ -8,6 +8,11 @@
 //! cannot be written, the records stay in the window.
 //!
 //! A letter has only what the user who configured the letters may read, at the time when it is written.
+//!
+//! `Inner` (in `share_group/driver.rs`) is the state of the delivery for all share groups on this node. Its `shard` is
+//! the main log, and its `timer` expires locks and retries letters. A `SharePartition` (in `partition.rs`) has the
+//! window of one group in one partition. `writing` takes its write lock, `forget_if_changed` discards a window that an
+//! administrator has reset, and `write` stores a state together with the letters.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -50,7 +55,9 @@ impl Inner {
     pub(super) async fn write_dead_letters(&self, share: &SharePartition) {
         while share.has_undeliverable() {
             if let Err(error) = self.write_one_batch(share).await {
-                // After an erasure, the next attempt reads the records again.
+                // The log refuses the letters if an *erasure* of personal data was applied after their records were
+                // read, because they could copy erased data. That is no failure: the next attempt reads the records
+                // again.
                 let is_failure = !matches!(error, ShareError::Refused(ShareRefusal::Erased));
                 if is_failure && share.has_undeliverable() && is_new_error(&format!("dead letters of {}", share.group))
                 {
@@ -62,7 +69,8 @@ impl Inner {
         }
     }
 
-    /// Returns when to call it again.
+    /// Starts a background write if letters are waiting and no write is running. Returns when the timer must call it
+    /// again.
     pub(super) fn retry_dead_letters(
         self: &Arc<Self>,
         share: &Arc<SharePartition>,
@@ -86,6 +94,7 @@ impl Inner {
             return Ok(());
         }
 
+        // This LSN is taken before the records are read, so that the log can detect an erasure in between.
         let read_at = self.shard.applied();
         let (records, letters) = match self.letter_builder(share)? {
             Some(builder) => on_decoding_thread(move || builder.build(waiting)).await.ok_or(ShareError::Lost)??,
@@ -127,6 +136,8 @@ impl Inner {
         }))
     }
 
+    /// The user whose rights limit the letters, from a config of the form `ADDRESS NAME`. Without that config, an
+    /// administrator has set up the letters, and the server's own rights apply.
     fn owner(&self, stored: Option<&String>) -> Identity {
         let Some(stored) = stored else { return self.access.internal() };
         let (address, name) = stored.split_once(' ').unwrap_or_default();

@@ -7,6 +7,11 @@
 //! The *window* of a partition has its unfinished records with their locks. A *span* is a range of available offsets in
 //! it, or the open range after its end. To *archive* a record is to finish it without a delivery. The *holder* is the
 //! shard that stores the records, and these are *hot* if they are in memory.
+//!
+//! `ShareDelivery` (in `share_group/driver.rs`) delivers the records of all share groups on this node, and `Inner` is
+//! its shared state. Its `shard` is the main log, its `timer` expires locks, and `released` wakes the fetches of a
+//! group when records become available again. A `SharePartition`, called `target` here, owns the window of one group in
+//! one partition. `with` and `change` lock that window, and `store_later` writes it to the log in the background.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -133,6 +138,8 @@ impl Inner {
         all.entry(group.clone()).or_insert_with(|| watch::Sender::new(0)).subscribe()
     }
 
+    /// Makes one attempt over all partitions. It acquires nothing if fewer than `bytes_min` are available and waiting
+    /// can help. `is_last` says that the request will not wait again. Also returns whether records were archived.
     async fn look_and_acquire(
         self: &Arc<Self>,
         ask: &FetchAsk,
@@ -310,6 +317,7 @@ fn read_spans(
             if records >= records_max || (looked.bytes >= bytes_max && !(is_first && at_least_one)) {
                 return Ok(ReadBatches { is_limited: true, ..looked });
             }
+            // With a limit of one byte and at least one batch, this reads exactly one batch.
             let fetched = shard.read(partition, Offset(i64::try_from(at).unwrap_or(i64::MAX)), 1, true)?;
             let next = number(fetched.next_offset);
             let is_too_much = looked.bytes + fetched.bytes > bytes_max && !(is_first && at_least_one);

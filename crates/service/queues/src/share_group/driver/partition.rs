@@ -8,6 +8,12 @@
 //! error, and the change is stored with the next write or lost in a restart.
 //!
 //! A share-partition belongs to one term of the partition's leader. Its writes are refused in every other term.
+//!
+//! `Inner` (in `share_group/driver.rs`) is the state of the delivery for all share groups on this node. Its `shard` is
+//! the main log, and `partitions` has the share-partitions in memory. A *data shard* is a further Raft group that
+//! stores the records of some partitions. The `revision` of a window counts its changes. The `epoch` of a state changes
+//! when an administrator resets it, and a write names the epoch that it expects (`only_if`). *Dead letters* are the
+//! records that report undeliverable records in another topic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -158,9 +164,10 @@ impl SharePartition {
         })
     }
 
-    /// Stores the state `next`, together with any dead `letters`. Their LSN is that of an entry that was applied before
-    /// their records were read. After a failure, the window is discarded if the stored state may differ from what it
-    /// expects.
+    /// Stores the state `next`, together with any dead `letters`. These come with the LSN that was applied before their
+    /// records were read, so that the log can refuse them if personal data was erased since. After a failure, the
+    /// window is discarded if the stored state may differ from what it expects. A refusal of only the letters has
+    /// changed nothing.
     pub async fn write(
         &self,
         inner: &Inner,

@@ -8,6 +8,14 @@
 //! for parked ones that are delivered again. To *keep* a lane stores its progress, which for `Replay` truncates the
 //! stream of parked events. To *pass* a number skips it. A *seat* is a connected consumer, and its *outbox* is its send
 //! queue.
+//!
+//! `Task` is defined in `task.rs`. Its `source` is the open reader of new events, and `feed` knows which events the
+//! subscription wants and how they are numbered. `items` has the contents of the unfinished events, and `parked` is the
+//! stream of parked ones. A replay runs until its lane has reached `replay_end`. `perform` calls `do_one` for each
+//! effect.
+//!
+//! The word *follow* has two uses. `Followed` is what the source delivers next. The function `follow` reads the event
+//! to which a link event points, and `JobResult::Followed` is its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +198,8 @@ impl Task {
                 self.is_following_link = false;
                 match *item {
                     Ok(item) => self.take_in(ItemId::main(number), item),
-                    // The link is read again with what comes after it.
+                    // The source is opened again at the first number that the group has not been offered, which
+                    // includes this link.
                     Err(error) => self.reopen_source_later(&error),
                 }
             }
@@ -209,6 +218,7 @@ impl Task {
         self.jobs.push(Box::pin(async move { JobResult::ReplayRange(limit, answer, parked.range().await) }));
     }
 
+    /// Extends the replay by up to `limit` events. The parked stream has the versions `first..end`.
     fn replay_range(&mut self, limit: Option<u64>, first: u64, end: u64) {
         self.group.begin_replay_at(first, self.now());
         let from = self.group.next_number(Lane::Replay).max(first);
