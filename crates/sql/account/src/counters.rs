@@ -235,7 +235,9 @@ impl Slot {
         }
     }
 
-    /// By how much a request exceeds the limit of a statement. Any excess interrupts the statement.
+    /// Marks the account if the request exceeds its own limit or that of its user, which interrupts its work. Returns
+    /// by how much it exceeds the limit of a statement. With a request of 0, it only checks the memory that is already
+    /// held.
     fn note_excess(&self, requested_bytes: usize) -> usize {
         self.note_excess_of_user(requested_bytes);
         let Some(limits) = LIMITS.get().filter(|_| self.has_limit.load(Relaxed)) else { return 0 };
@@ -259,9 +261,13 @@ impl Batch {
         }
     }
 
+    /// The slow path of an allocation: flushes the batch, and checks the limits. Returns `None` if the allocation must
+    /// fail.
     #[cold]
     fn check_and_charge(&self, bytes: isize) -> Option<AccountId> {
         self.bytes_max.set(BATCH_BYTES);
+        // The first access registers the flush at the end of the thread. It fails if the thread is already ending, and
+        // each change must then go to the counters at once.
         if FLUSH_AT_EXIT.try_with(|_| ()).is_err() {
             self.bytes_max.set(0);
         }
@@ -325,6 +331,8 @@ fn largest_consumer(requester: AccountId, requested_bytes: usize, bytes_max: usi
     let (view_bytes, view) = sum_and_largest(true);
     let (query_bytes, query) = sum_and_largest(false);
 
+    // The largest view is blamed if the views alone exceed the limit. Otherwise any notable use by other work comes
+    // first, and a view is blamed only if the views have most of the memory.
     if view_bytes > bytes_max {
         view
     } else if query_bytes > bytes_max / 16 {

@@ -7,6 +7,11 @@
 //! So the binding has its own copy of all that planning needs: the query, the inputs as they were, the time zone and
 //! the order of joins. A view is planned only from it. It also names the directory of the state. It is stored as JSON,
 //! in a comment on the last line of the view's statement.
+//!
+//! The *state* of a view is what it stores on disk: its result and the data of its operators. A changed view gets a new
+//! state, its *replacement*, which is built under a temporary name and then *switched* in. A *definition* is any named
+//! SQL object in the log, and a `CatalogItem` is its parsed form. Its `created` and `altered` are the *LSNs*, or
+//! numbers, of the log entries that created it and last changed it.
 
 use std::collections::BTreeMap;
 
@@ -117,7 +122,9 @@ impl Binding {
         // Without a binding the query is empty, so the view stalls.
         let mut binding = view.binding().cloned().unwrap_or_default();
 
-        // A statement cannot contain the LSN of its own entry. Each later change, and a rename, stores these values first.
+        // The text is written before its entry has an LSN, so it can lack `origin` and `switched`. Both are then the
+        // LSN of that entry, which is `altered`. A later change or rename moves `altered`, and so stores these values
+        // in the text first.
         if view.altered != UNCOMMITTED {
             binding.origin.get_or_insert_with(|| Origin::new(&view.name, view.altered));
             binding.switched = binding.replaces.as_ref().map(|_| binding.switched.unwrap_or(view.altered));
@@ -131,6 +138,7 @@ impl Binding {
         let state = format!("table-{:016x}-{}", table.id.number, table.id.created);
         let topics = InputTopics::of(table.relation().map(std::slice::from_ref).unwrap_or_default());
         Self {
+            // If an append-only table was converted to one with stored rows, its state begins with that conversion.
             origin: Some(Origin { state, lsn: conversion_of(table).unwrap_or(table.created) }),
             topics,
             indexes: table.index_parts(),
@@ -222,6 +230,8 @@ impl Binding {
 }
 
 impl BoundInput {
+    /// Copies the statement of an input. A materialized view becomes a plain one, so that its query is planned in its
+    /// place.
     pub fn statement(used: &CatalogItem) -> Self {
         let kind = if used.kind == DefinitionKind::MaterializedView { DefinitionKind::View } else { used.kind };
         Self {

@@ -8,6 +8,11 @@
 //! The *scope* of a definition records its inputs, and their columns with the ids that survive renames. A `ColumnMatch`
 //! pairs those with the present columns. A column that has replaced a dropped one has that one's id among its
 //! `predecessors`. A *label* is a value of an enum in a *captured* table, which a source copies from a database.
+//!
+//! `SqlCatalog` (in `catalog.rs`) has all SQL definitions at one moment, each as a parsed `CatalogItem`. The `uses` of
+//! an item are the names that it depends on, and `users` is the reverse. An item with a `future_name` is a materialized
+//! view that is being built to replace another. To *spell* a text is to print it with the present names. The *category*
+//! of a column is the family of its type, such as number or text.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -162,6 +167,8 @@ impl SqlCatalog {
             Wording::of(reader.statement()).is_ok_and(|wording| wording.strings.iter().any(has_label))
                 || functions.any(|function| function.statement().contains(&format!("'{label}'")))
         };
+        // Only a label that was lost after the reader was defined counts. For a materialized view, that is when its
+        // query was bound, because renames and new indexes change `altered` too.
         let defined = reader.binding().map_or(reader.altered, |_| Binding::of(reader).bound_at());
         Some((&column.name, captured.lost_label(column.id, defined, names)?))
     }
@@ -179,7 +186,8 @@ impl SqlCatalog {
         })
     }
 
-    /// `scope`, and those of the views that its text reads at any depth.
+    /// `scope`, and those of the plain views that its text reads at any depth. With `includes_materialized`, the search
+    /// also continues through materialized views.
     fn nested_scopes<'a>(&'a self, scope: &'a Scope, includes_materialized: bool) -> Vec<&'a Scope> {
         let mut scopes = Vec::new();
         let mut seen = BTreeSet::new();

@@ -87,7 +87,8 @@ impl SqlCatalog {
                 }
             }
 
-            // Another session can have dropped an input. The ids of its columns mean nothing in the next table of that name.
+            // Another session can have dropped an input, and created a new table with its name. The stored ids of the
+            // old columns would mean other columns there, so `pass_columns` is given no columns to bind them to.
             let dropped = item.uses.iter().zip(&item.dependencies).filter(|(_, input)| self.by_id(input.id).is_none());
             let dropped = dropped.map(|(name, _)| name).filter(|name| !is_temporary(name));
             let dropped = BTreeMap::from_iter(dropped.map(|name| (name.clone(), name.clone())));
@@ -168,6 +169,7 @@ impl SqlCatalog {
     pub fn inputs_first(&self) -> Vec<Arc<CatalogItem>> {
         let mut ordered = Vec::new();
         let mut seen = BTreeSet::new();
+        // This is a depth-first search. The flag says that the inputs of the item have been visited.
         let mut ahead: Vec<_> = self.all().map(|item| (item, false)).collect();
 
         while let Some((item, has_inputs)) = ahead.pop() {
@@ -208,7 +210,8 @@ impl SqlCatalog {
         all.find(|item| item.kind == kind && item.connector_name() == Some(name))
     }
 
-    /// Makes a change as apply would make it. Returns the names that it has freed.
+    /// Makes a change in this copy, as the log would when it applies the entry `lsn`. Returns the names that it has
+    /// freed.
     pub fn change(
         &mut self,
         change: &DefinitionChange,

@@ -1,6 +1,11 @@
 //! Finds the enum types of the databases that sources capture, with the order of their labels. The planner needs them
 //! for casts such as `'paid'::status`, and for sorting. Daybook has no `CREATE TYPE`, so an enum is known only from the
 //! captured columns that use it.
+//!
+//! `SqlCatalog` (in `catalog.rs`) has all SQL definitions at one moment, each as a parsed `CatalogItem`. `captured`
+//! returns what a table knows about the upstream table that a source copies into it. It `is_missing` if the source no
+//! longer does so. A *label* is a value of an enum, and its *rank* is the number by which it sorts. The `version` of a
+//! column counts how often one of its ranks has changed.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +50,8 @@ impl SqlCatalog {
     }
 }
 
-/// Tables follow a migration one after the other, so columns can disagree. The one that has seen the most changes is right.
+/// Combines the ranks of all columns of one enum. Tables follow a migration one after the other, so their columns can
+/// disagree. A column of a table that is still captured wins, and among those the one that has seen the most changes.
 fn merged(name: &EnumName, mut columns: Vec<ColumnRanks<'_>>) -> EnumOrder {
     columns.sort_by_key(|column| (column.is_current, column.version));
     let mut by_label = BTreeMap::<&String, u32>::new();

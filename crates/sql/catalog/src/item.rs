@@ -8,6 +8,11 @@
 //! Beside its statement, a text can have a *scope*, which records what the names in the statement meant when it was
 //! written. That of a materialized view also has a *binding*, a copy of all that is needed to plan it again in the same
 //! way. To *spell* a statement is to print it with the present names, so that it needs no scope.
+//!
+//! The stored `Definition` has the `name` with its schema, the `kind`, the `text`, the names that it `uses`, and the
+//! log positions at which it was `created` and last `altered`. The *attributes* are a prefix of the text, with the
+//! scope. A *captured* table is one that a source copies from a database. The *label* of a table or an index is its
+//! option `members`, which chooses the members of the cluster that store it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -116,8 +121,9 @@ impl CatalogItem {
         self.parts().text.as_deref().unwrap_or(&self.text)
     }
 
-    /// The text to store if the definition is to read other inputs, whose columns it finds by their names. It has the
-    /// complete binding.
+    /// The text to store if the definition is to read other relations in place of its inputs. `new_names` maps each
+    /// input to its substitute, and `columns` gives the columns of a substitute, which are matched by their names. For
+    /// a materialized view, the text has the binding as [`Binding::of`] completes it.
     pub fn text_after(&self, new_names: &NewNames, columns: FindColumns<'_>) -> String {
         let successors = new_names.iter().map(|(old, (schema, name))| (old.clone(), stored_name(Some(schema), name)));
         let mut scope = self.scope().clone();
@@ -144,7 +150,7 @@ impl CatalogItem {
     pub fn shown(&self, source_kinds: &[SourceKind]) -> String {
         if let Some(table) = self.captured() {
             let text = table.text(&self.name);
-            // Its last line is a comment.
+            // The last line of the text is a comment, so the option must come before it.
             return match self.label().zip(text.rsplit_once('\n')) {
                 Some((label, (statement, comment))) => format!("{statement} WITH (members = '{label}')\n{comment}"),
                 None => text,
@@ -191,6 +197,7 @@ impl CatalogItem {
                 None => CreateTable::parse(self.statement())?.with_name(self.split_name())?,
             };
             table.definition.created = self.created;
+            // The LSN at which an append-only table was changed into one with stored rows, or 0.
             table.definition.converted = conversion_of(self).unwrap_or_default();
             if !self.is_scheduled() {
                 table.definition.scope = self.scope().clone();

@@ -6,6 +6,12 @@
 //!
 //! A *captured* table is one that a source copies from a database. If one of its columns is dropped, and another takes
 //! the name, that *successor* takes its place in the options too.
+//!
+//! `SqlCatalog` (in `catalog.rs`) has all SQL definitions at one moment, each as a parsed `CatalogItem`. A
+//! `SinkDefinition` has the options as the user wrote them, and `bound` with the ids: for `key` and `partition_by`, a
+//! map from each table and written name to a column id; and for `excluded`, the captured tables that the option has
+//! matched. A sink reads either one relation (`named_input`) or several tables (`tables_of_sink`, in `sink_tables.rs`).
+//! `name_in_sink` is the name by which its target knows a table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,12 @@
 //!
 //! The tables of a source or a schema follow from the catalog and are not stored. So a table belongs to the sink from the
 //! entry that creates it, and the sink does not prevent its removal.
+//!
+//! `SqlCatalog` (in `catalog.rs`) has all SQL definitions at one moment, each as a parsed `CatalogItem`. A *sink*
+//! continuously sends rows to another system, its *target*. A *source* copies the tables of a database into *captured*
+//! tables, and the original of each is its `upstream` table. A captured table knows its source by the name with which
+//! that was created (`connector_name`), and `is_missing` once it is no longer copied. `sink.bound.excluded` has the ids
+//! of the tables that `exclude_tables` has matched before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,6 +7,11 @@
 //!
 //! A view is compiled again whenever it opens, and must then find its stored state. That state is named by the order in
 //! which operators are created, so this order must depend only on the plan.
+//!
+//! A *dataflow* keeps the result of a materialized view current: each operator computes the change of its output from
+//! the changes of its inputs. A *source* is the operator through which the changes of a table enter. A *codec* encodes
+//! rows as bytes, a `Digest` is a hash, and the *fingerprint* is the hash of the lineages that the stored state must
+//! match.
 
 mod aggregate;
 mod clock;
@@ -278,6 +283,8 @@ impl Compiler<'_> {
 
     fn unnest(&mut self, unnest: &Unnest) -> Result<usize, CompileError> {
         let input = self.plan(&unnest.input)?;
+        // Each changed row has a *weight*, such as +1 for an insertion. It passes through DataFusion's operator as a
+        // further column.
         let input_schema = with_weight(unnest.input.schema().as_arrow());
         let output = Arc::clone(unnest.schema.inner());
         let list = |(index, list): &(usize, datafusion::logical_expr::ColumnUnnestList)| ListUnnest {
@@ -412,6 +419,7 @@ impl Compiler<'_> {
         let Some(tables) = &self.state.tables else { return Ok(Cache::new(None, true)) };
         let table = tables.table(&format!("op{number}/{name}"))?;
         self.tables.borrow_mut().push(table.clone());
+        // If the table is empty, the cache has all its entries, and need not look for a missing key on disk.
         let fresh = table.scan(&[]).next().transpose()?.is_none();
         Ok(Cache::new(Some(table), fresh))
     }
@@ -482,8 +490,9 @@ fn refuse_subqueries(expression: &Expr) -> Result<(), CompileError> {
     }
 }
 
-/// The index of the input `column` in `expressions`, or of the value whose comparison key it is. A cast to the time zone
-/// of the view changes no value.
+/// The index of the output in `expressions` that passes on the input `column`, so that a key survives the projection.
+/// Two wrappers count too: `representative`, which returns a value for the comparison key in its first argument, and a
+/// cast to the time zone of the view, which changes no value.
 fn output_index(column: usize, expressions: &[Arc<dyn PhysicalExpr>]) -> Option<usize> {
     expressions.iter().position(|expression| {
         let call = expression.downcast_ref::<datafusion::physical_expr::ScalarFunctionExpr>();

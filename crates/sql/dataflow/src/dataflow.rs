@@ -30,6 +30,11 @@
 //!
 //! A step that fails leaves some operators changed and others not. The dataflow then refuses further steps and commits,
 //! and must be compiled again from its committed state.
+//!
+//! A *source* is the node through which the changes of a table enter. It is *keyed* if it gets only the new row of each
+//! key, and so stores the previous one. The `StateLayout` is stored with the state, and has a *fingerprint*, a hash of
+//! what the operators compute. State with another fingerprint is refused. A *barrier* is the node above a row policy.
+//! It cancels the rows that are added and removed in one step, so that no later expression sees a hidden row.
 
 mod affected_result;
 mod failing_rows;
@@ -147,7 +152,8 @@ pub fn compile(
     let CompiledOperators { mut nodes, root, mut layout, tables } =
         compile_plan(ordered.as_ref().unwrap_or(plan), session, sources, &state, table_numbers)?;
 
-    // The order of joins is not a part of the meaning, so the readers of the result get the key of the written plan.
+    // If another order of joins was chosen, the written plan is compiled too, only in memory. Readers of the result get
+    // its key and its fingerprint (`meaning`), so that they do not depend on that choice.
     let mut meaning = layout.fingerprint;
     if ordered.is_some() {
         let in_memory = StateTables::in_memory().with_recursion_limit(state.recursion_limit);
@@ -509,6 +515,7 @@ impl RunningNode {
                 }
 
                 if let [input] = inputs[..] {
+                    // If the output would be too large, `divide` defers the whole input, in pieces for later steps.
                     let added_bytes = operator.added_bytes(input)?;
                     if context.limit.divide(input, added_bytes)? {
                         return Ok(None);

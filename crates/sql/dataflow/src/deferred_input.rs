@@ -12,6 +12,10 @@
 //! - No piece retracts a row that a later piece inserts. So no count is negative between two steps, although a key can
 //!   have both its old and its new row.
 //! - Deferred rows can be older than the new watermarks, so their operator and all later ones use the previous watermarks.
+//!
+//! A *dataflow* is the list of operators (*nodes*) of a materialized view, and a *step* is one update of it. A `ZBatch`
+//! has changed rows with *weights*: +1 inserts a row, and -1 retracts it. A *watermark* is the time before which a
+//! table expects no more rows.
 
 use daybook_kv::{KvTable, TablesBatch};
 
@@ -143,7 +147,9 @@ pub(crate) fn deferring_nodes(nodes: &mut [Node]) -> Vec<bool> {
         match &mut node.operator {
             NodeOperator::Source(source) => has_keyed_source |= matches!(source.kind, SourceKind::Keyed { .. }),
             NodeOperator::Other(operator) => {
-                // Up to the first operator with state, the key of a record identifies its failure. A piece lacks that key.
+                // A *keyed* source gets records that replace the row of a key. If an operator without state fails for
+                // such a row, the failure is identified by that key. A piece lacks the key, so these operators may not
+                // defer.
                 may_defer[at] &= !(has_keyed_source && operator.states().is_empty());
                 // A recursive query needs all rows of an iteration before it begins the next.
                 if let Some(recursive) = operator.as_recursive() {

@@ -8,6 +8,11 @@
 //! therefore halves the batch until it has found them. A row counts as failing only if it fails alone, so the answer
 //! does not depend on the batch in which it arrives. An error that depends on the machine, such as a lack of memory, is
 //! never that of a row.
+//!
+//! The view runs as a *dataflow*, a graph of operators, and a *source* is the operator through which a table's changes
+//! enter. A *step* is one update. Each changed row has a *weight*: +1 inserts it, and -1 retracts it. `AffectedRows`
+//! has the values of a failing row, from which the view learns which reads of its result must fail. A *fold* is a
+//! user-defined aggregate.
 
 use std::sync::Arc;
 

@@ -13,6 +13,11 @@
 //! Besides setting or deleting one key, a `KeyedChange` has two special forms. With `clears`, it is a *truncation*,
 //! which deletes the rows of its partition whose keys begin with its `key`. With `is_copy`, the table has no key: `key`
 //! identifies all equal rows, and the change adds or removes one of them.
+//!
+//! The *LSN* of a change is the number of the log entry that has its record. A `LastRow` (in `state/keyed.rs`) has the
+//! *versions* of one key, one for each partition, and a version that loses is *outranked* or *superseded*. A `Cache`
+//! keeps entries in memory over a table on disk. `Deletions` lists the remembered deletions of each partition by their
+//! offsets.
 
 use daybook_kv::{Tables, TablesBatch};
 
@@ -87,6 +92,7 @@ impl LastRows {
         let version = self.last.get(key)?.and_then(|last| last.in_partition(change.partition));
         if let Some(lsn) = version.map(|version| version.lsn).filter(|_| key.starts_with(&change.key)) {
             // A truncation concerns only its own partition, so it must not outrank a later row in another one.
+            // The deletion therefore gets the LSN of the version that it replaces.
             self.set(&KeyedChange { lsn, ..change.clone() }, key, rows)?;
         }
         Ok(())
@@ -140,7 +146,8 @@ impl LastRows {
         Ok(removed.versions().cloned().collect())
     }
 
-    /// Makes [`Self::take_deleted_keys`] find a `deletion` that was not forgotten in its turn, because it hid a row then.
+    /// Adds `deletion` to the list of remembered deletions again, so that [`Self::take_deleted_keys`] finds it. A
+    /// deletion leaves that list when it is old enough, but stays with its key if it hides a row of another partition.
     pub fn list_deletion(&mut self, key: &[u8], deletion: &RowVersion) -> Result<(), DataflowError> {
         Ok(self.deletions.push_if_missing(key, deletion)?)
     }

@@ -7,11 +7,14 @@
 //! url = 'redis://:sesame@cache'      becomes      url = 'daybook-encrypted:KEY_ID:CIPHERTEXT:redis://cache/****'
 //! ```
 //!
-//! The last part has no secret. With it, a server without the key can still show the definition and check rights.
-//! A value is decrypted only to connect, and for a dump with secrets.
+//! The last part has no secret. With it, a server without the key can still show the definition and check rights. A
+//! value is decrypted to connect, for a dump with secrets, and to compare a stored definition with a new one.
 //!
 //! Invariant: no statement of a user contains an encrypted value. Otherwise a reader of a backup could have the server
 //! decrypt a password and send it to another address.
+//!
+//! `SecretKeys` (in `secret_keys.rs`) reads the keys of this server from their files. The first of `all` encrypts new
+//! values, and the others only decrypt older ones.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +77,8 @@ pub const MISSING_KEY_REMEDY: &str = "copy the file secrets.key of the original 
 pub fn needed_keys(definition: &str) -> Vec<(String, String)> {
     let options = definition.contains(PREFIX).then(|| stored_options(definition)).flatten().unwrap_or_default();
 
-    // A promoted source never connects again.
+    // A source that mirrors another cluster is *promoted* when it has ended for good. It never connects again, and so
+    // needs no key.
     if options.iter().any(|(name, value, _)| name == "promotion" && value == "done") {
         return Vec::new();
     }

@@ -8,6 +8,11 @@
 //! ALTER CONNECTION name RENAME TO new_name;
 //! DROP CONNECTION [IF EXISTS] name [RESTRICT | CASCADE];
 //! ```
+//!
+//! `ConnectionDefinition` (in `connection.rs`) has the name, the kind of system and the options. In the stored text,
+//! secrets are encrypted. A user's statement must not contain such values (`refuse_encrypted`), or a reader of a backup
+//! could have a password sent to another address. `read_options` returns the name, the value and the position of each
+//! option.
 
 use daybook_text::{SqlError, Token, TokenCursor, tokenize};
 

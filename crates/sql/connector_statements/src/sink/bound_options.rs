@@ -4,6 +4,10 @@
 //! sink must keep using the same column. Its option cannot be rewritten, because the files of a project give the old
 //! text again at each `daybook apply`. So the definition also stores [`BoundOptions`], with the id of each column in
 //! `key` and `partition_by`, and of each table that `exclude_tables` has matched.
+//!
+//! `SinkDefinition` (in `definition.rs`) is a parsed `CREATE SINK`, and its field `bound` has these ids.
+//! `lists_as_excluded` says whether the text of `exclude_tables` has a name. A *captured* database is one whose tables
+//! a source copies. The *files of a project* are SQL files with the `CREATE` statements that a user deploys.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +74,7 @@ impl SinkDefinition {
 
     /// Records the present name of a captured table, if the sink excludes it. `aliases` are further names of the table.
     pub fn bind_exclusion(&mut self, id: &str, present: &TableName, aliases: &[TableName]) {
+        // The name that has matched before is tried first, so the table stays excluded after a rename.
         let earlier = self.bound.excluded.get(id).map(|known| &known.matched);
         let mut names = earlier.into_iter().chain(Some(present)).chain(aliases);
         if let Some(matched) = names.find(|name| self.lists_as_excluded(&name.schema, &name.table)).cloned() {

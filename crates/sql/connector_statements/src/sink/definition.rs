@@ -175,6 +175,7 @@ impl SinkDefinition {
             return Err(SqlError::invalid_parameter(message));
         }
         if sink.appends_events() {
+            // A sink `INTO EVENTS` has only one possible mode and key, which it gets here.
             sink.complete_for_events()?;
         }
         sink.check_input_options()?;
@@ -259,6 +260,8 @@ impl SinkDefinition {
             _ => Vec::new(),
         };
         // With a connection, the sink keeps no secret of its own.
+        // Otherwise, a change of the address must give the stored secrets again, or it could send them to another
+        // server.
         if new.connection.is_none() {
             refuse_redirected_secrets(&self.options, &new.options, &given, |name| !TUNING_OPTIONS.contains(&name))?;
         }

@@ -12,6 +12,11 @@
 //! VERIFY SINK name [REPAIR];
 //! WAIT FOR SINK name [TOKEN 'token' | TOKEN $1] [TIMEOUT milliseconds];
 //! ```
+//!
+//! `SinkDefinition` (in `definition.rs`) is the result of `CREATE SINK`. The log stores it as its statement, followed
+//! by the clauses `ID`, `RELOADS` and `BOUND`, which only `SinkDefinition::parse` accepts. `RELOAD` sends all rows
+//! again. `RETRY` and `SKIP` apply to *parked* rows, which the sink has set aside because it could not deliver them. A
+//! *token* identifies a write in the log.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -82,6 +87,8 @@ impl SinkStatement {
         let or_replace = words.accept(&["CREATE", "OR", "REPLACE", "SINK"]);
         let (name, action) = if or_replace || words.accept(&["CREATE", "SINK"]) {
             let if_not_exists = !or_replace && words.accept(&["IF", "NOT", "EXISTS"]);
+            // The input is read a second time from this copy, because the definition does not keep its names as they
+            // were written.
             let mut input = words.clone();
             let definition = Box::new(read_definition(&mut words)?);
 

@@ -249,6 +249,8 @@ impl CapturedTable {
                 column.continue_from(old);
                 column.successor_since.take_if(|_| self.topic_id != history.topic);
             } else {
+                // A new column must not get an id that the table has used, which is possible after a change of the
+                // topic.
                 column.id = column.id.max(ColumnId(next.last_id.0 + 1));
                 column.values_from = None;
                 next.last_id = column.id;
@@ -256,13 +258,15 @@ impl CapturedTable {
         }
         next.find_successors(self, history, table.lacks_columns);
 
-        // A row is missing while its new key is NULL, and with it the values of all its columns.
+        // If the key has a new column, the stored rows lack its value until the source has caught up. Such rows are not
+        // visible, so no column has its values yet.
         let was_key = |id| self.columns.iter().any(|old| old.id == id && old.upstream.is_key);
         if next.columns.iter().any(|new| new.upstream.is_key && (new.values_from.is_none() || !was_key(new.id))) {
             next.columns.iter_mut().for_each(|column| column.values_from = None);
         }
 
-        // Without a key, a dropped column also changes what identifies a row.
+        // The rows are also behind if the list of columns or the key has changed. That includes a dropped column,
+        // because in a table without a key, all columns together identify a row.
         let outline = |column: &CapturedColumn| (column.id, column.upstream.is_key);
         if next.columns.iter().any(|column| column.values_from.is_none())
             || !next.columns.iter().map(outline).eq(self.columns.iter().map(outline))
@@ -287,6 +291,7 @@ impl CapturedColumn {
     /// The columns as a new table has them.
     fn all_of(table: &UpstreamTable, history: &SchemaHistory) -> Vec<Self> {
         let mut history = history.clone();
+        // This changes only the copy, to learn the ids of the columns. `true` says that they are the present ones.
         history.register(&table.numbered_columns(), true);
 
         let ids = history.current_columns().iter().map(|column| column.id);
@@ -322,6 +327,8 @@ impl CapturedColumn {
         format!("{} {sql_type}{clause}", quote_identifier(&self.upstream.name))
     }
 
+    /// The column in the stored statement. `FROM COLUMN` finds its values by their id in the topic, `REPLACES` lists
+    /// its predecessors, and `MISSING` is its value in the records from before it was added.
     fn sql(&self) -> String {
         let mut sql = format!("{} FROM COLUMN {}", self.name_and_type(), self.id_in_topic);
         if self.id != self.id_in_topic {
@@ -340,7 +347,8 @@ impl CapturedColumn {
     }
 }
 
-/// A new label of an enum changes no value, and neither does a change between `varchar` and `text`.
+/// A form of `sql_type` that is equal for two types if a change between them leaves all values as they are. That is so
+/// for `varchar` and `text`, and for enums with other labels, whose lists are therefore removed.
 fn type_of_values(sql_type: &str) -> String {
     if sql_type == "VARCHAR" {
         return "TEXT".to_owned();

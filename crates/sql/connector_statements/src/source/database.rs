@@ -4,6 +4,11 @@
 //! This file parses these options from the statement's list of texts, and applies their defaults. The connectors and
 //! the session then ask it questions such as whether a table is captured. The options name tables and columns as they
 //! were called when the statement was written; `lineage.rs` follows them through later renames.
+//!
+//! An *outbox* is a table into which the application inserts events. A *selection* is one item of the option `tables`:
+//! a name or a pattern, perhaps with a column list and a condition. The type dereferences to `SourceDefinition`, whose
+//! `first_name` is the name with which the source was created. Slots and topics use that, so that a rename does not
+//! change them.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -165,6 +170,7 @@ impl DatabaseSource {
         let only_outbox = !options.contains("tables") && (outbox.is_some() || outbox_messages.is_some());
         let tables = list(&options.text_or("tables", if only_outbox { "" } else { "*.*" }), TableSelection::read)
             .map_err(|error| option_error("tables", error))?;
+        // The order is reversed, so that the first selection of a name is the one that stays in the map.
         let named = tables.iter().enumerate().rev().filter_map(|(at, selection)| Some((selection.name()?, at)));
         let named = BTreeMap::from_iter(named);
         let excluded = list(&options.text_or("exclude_tables", ""), Exclusion::read)
@@ -321,6 +327,8 @@ impl DatabaseSource {
         let mut notices = Vec::new();
         for table in tables.iter().filter(|table| self.takes(&table.name)) {
             let columns = Vec::from_iter(table.columns.iter().map(|name| (name.as_str(), table.key.contains(name))));
+            // `treatments` says whether each column is published, masked or omitted. The table id 0 means that only its
+            // name is known.
             let treated = table.columns.iter().zip(self.treatments(0, &table.name, &columns));
             for (column, _) in treated.filter(|(_, treatment)| *treatment == Treatment::Publish) {
                 let Some(mask) = self.mask.iter().find(|mask| mask.column.eq_ignore_ascii_case(column)) else {

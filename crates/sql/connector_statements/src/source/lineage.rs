@@ -58,7 +58,8 @@ pub struct Lineage {
     followed: Vec<Followed>,
     #[serde(skip_serializing_if = "is_default")]
     row_rules: RowRules,
-    /// Captured tables that a migration tool has copied. Their replacements are not new tables.
+    /// Captured tables of which a migration tool has made a copy, such as `_users_new`. When that copy takes the name
+    /// of the table, it does not count as a new table.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     migrated: Vec<TableName>,
     #[serde(skip_serializing_if = "TopicHolders::is_empty")]
@@ -255,8 +256,9 @@ impl Followed {
         self.published.iter().any(|column| (number != 0 && column.number == number) || is_same_name(&column.name, name))
     }
 
-    /// A column that is not among `names`, although the source has not seen it being dropped or renamed. After a restore, it
-    /// can have its first name again.
+    /// A withheld column that is not among `names`, although the source has not seen it being dropped or renamed. It
+    /// may have another name now. It does not count if a followed column has its first name again, as after a restore
+    /// of the database.
     fn missing<'a>(&self, names: impl Iterator<Item = &'a str> + Clone) -> Option<&FollowedColumn> {
         let is_present = |column: &FollowedColumn| names.clone().any(|name| is_same_name(&column.name, name));
         let is_restored = |column: &FollowedColumn| {
@@ -284,6 +286,7 @@ impl Followed {
         let new = Vec::from_iter(other.columns.iter().filter(is_new).cloned());
         let has_new = !new.is_empty();
         if has_new {
+            // A name is known to be harmless only if both entries have seen it beside their withheld columns.
             self.seen.retain(|name| other.seen.contains(name));
             self.columns.extend(new);
         }

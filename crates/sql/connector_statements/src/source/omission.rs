@@ -3,6 +3,11 @@
 //!
 //! A user of `FOR ALL TABLES` assumes that the copy is complete, so each exception must be visible. The system table
 //! `daybook.source_omissions`, `PREVIEW SOURCE` and the notices of queries all show this one list.
+//!
+//! `SourceStatus` (in `status.rs`) is what a running source reports about itself. Its `omissions` are those that the
+//! connector has found. A *stopped* table is one that the source cannot continue to capture, while the others go on.
+//! `differences` lists, by topic, the known ways in which a copy can differ from its database. A difference in
+//! collation changes only how texts compare, and so omits nothing.
 
 use serde::{Deserialize, Serialize};
 

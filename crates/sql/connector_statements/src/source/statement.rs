@@ -12,6 +12,12 @@
 //! DROP SOURCE [IF EXISTS] name;
 //! PREVIEW SOURCE FROM kind [CONNECTION c] (option = value, …);
 //! ```
+//!
+//! `SourceDefinition` (in `definition.rs`) has the name, the kind and the options as texts. `with` returns a copy in
+//! which one option is set or removed. `PAUSE`, `COPY TABLE` and `PROMOTE` are stored as options too.
+//! `DatabaseSource::of` parses the options of a source that captures a database. A *mirror* copies a Kafka cluster or
+//! an event store instead, and to *promote* it ends the copying for good, so that clients can write to its topics. The
+//! *first name* of a source is the one with which it was created.
 
 use daybook_text::{Token, TokenCursor, quoted, sqlstate, tokenize};
 
@@ -205,6 +211,7 @@ impl SourceDefinition {
 
                 let given = Vec::from_iter(options.iter().map(|(name, _)| name.as_str()));
                 let is_address = |name: &str| ADDRESS_OPTIONS.contains(&name);
+                // A change of the address must give the stored secrets again, or it could send them to another server.
                 refuse_redirected_secrets(self.options().values(), altered.options().values(), &given, is_address)?;
                 Ok(altered)
             }

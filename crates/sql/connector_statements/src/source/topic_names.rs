@@ -6,6 +6,12 @@
 //! first name, so a rename changes no topic. A new table with the first name of a renamed one gets a suffix too.
 //!
 //! Invariant: once a table has a topic, no other table changes its name.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). Its field `topic` is a template such as `{source}.{schema}.{table}`. The lineage is
+//! stored with the *progress*, or position, of the source. It has the `TopicHolders` of this file, and the
+//! `TableIdentity` of each table: its first name, with a number that is 0 unless an earlier table has begun with that
+//! name. `description_topic` is a further topic that describes the tables.
 
 use std::collections::BTreeMap;
 
@@ -63,11 +69,14 @@ impl TopicHolders {
         self.0.is_empty()
     }
 
+    /// Decides the holders of the plain names that collide or have replaced characters. An earlier decision is never
+    /// changed.
     pub fn assign(&mut self, source: &DatabaseSource, names: &TableNames, tables: &[TableFacts]) {
         let mut claims = BTreeMap::<_, Vec<_>>::new();
         // The rows of an outbox that are not valid events go to its topic.
         let selected = tables.iter().filter(|table| table.is_selected).map(|table| (&table.name, table.is_known));
         for (name, is_known) in selected.chain(source.outbox.iter().map(|outbox| (&outbox.table, true))) {
+            // A table with another number always gets a suffix, and so needs no claim.
             let TableIdentity(name, 0) = names.identity(name) else { continue };
             let plain = legal_topic(&source.written_topic(&name));
             let is_exact = [&name.schema, &name.table].into_iter().all(|part| legal_topic(part) == *part);

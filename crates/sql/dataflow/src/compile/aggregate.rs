@@ -10,6 +10,10 @@
 //! index too. A node has a `key`, which are the columns that identify its rows, and a *lineage*, a hash of what its
 //! rows mean. A restarted view recognizes its stored state by that hash, so it must cover all that affects the state.
 //! `self.cache(name)` opens a stored table for the operator that is added next.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. A *codec* encodes rows as
+//! bytes, and a `Digest` is a hash.
 
 use std::sync::Arc;
 
@@ -94,6 +98,8 @@ impl Compiler<'_> {
             *at = extremes.len();
             let data_type = arguments[0].get_type(schema)?;
             extremes.push(Extreme {
+                // With `DISTINCT`, the one column is encoded as a key, so that values that compare as equal have the
+                // same bytes.
                 codec: row_codec(vec![data_type.clone()])?.with_keys(function.params.distinct.into()),
                 data_type,
                 values: self.cache(&format!("extreme{at}"))?,
@@ -130,6 +136,7 @@ impl Compiler<'_> {
                 aggregate.aggr_expr.clone()
             };
             let node = Aggregate::try_new(Arc::clone(&aggregate.input), groups, calls)?;
+            // This calls `aggregate` above, and lets it delete the groups of time windows that have closed.
             let node = self.closing_aggregate(&node, input)?;
 
             let mut expressions: Vec<Arc<dyn PhysicalExpr>> = Vec::new();

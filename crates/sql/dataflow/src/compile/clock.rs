@@ -11,6 +11,12 @@
 //! The comparisons of the first kind are called *required*, and those of the second kind *reported*. `input` and the
 //! results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node is a hash of
 //! what its rows mean, by which a restarted view recognizes its stored state.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `add`, `filter` and `project`
+//! append an operator, and `cache` opens a stored table for the next one. The `key` of a node has the columns that
+//! identify its rows. `ClockComparison::of` recognizes a comparison with `now()`, and returns it with the expression
+//! for the time of the row.
 
 use std::sync::Arc;
 
@@ -51,6 +57,8 @@ impl Compiler<'_> {
 
         let wide = widened(schema, nested.len())?;
         let compared = self.compare_with_clock(&required, &nested, schema, input)?;
+        // `with_guards` keeps a part of the predicate that can fail from being evaluated for the rows that do not need
+        // it.
         let filtered = self.filter(&with_guards(over_columns, &wide)?, &wide, compared)?;
         self.nodes[filtered].detail = predicate.to_string();
 
@@ -105,6 +113,7 @@ impl Compiler<'_> {
 
     fn clock_conditions(&self, comparisons: &[Expr], schema: &DFSchema) -> Result<Vec<Condition>, CompileError> {
         let conditions = comparisons.iter().filter_map(ClockComparison::of).map(|(comparison, time)| {
+            // The 0 is an offset that is added to the time. The comparison needs none.
             Ok(Condition { times: vec![(self.expression(time, schema)?, 0)], comparison: Some(comparison.clone()) })
         });
         conditions.collect()

@@ -7,6 +7,12 @@
 //!
 //! An *event stream* is the history of one entity, whose events are numbered by the column `version`. So an example is
 //! `SELECT stream, balance(data ORDER BY version) FROM … GROUP BY stream`.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `self.sources` describes the
+//! table that a scan reads, and `self.cache` opens a stored table for the operator that is added next. A `Source` node
+//! is where the changes of a table enter. To *retract* a row is to remove it from the output of an operator. The
+//! planner has already packed the arguments of a fold into one text.
 
 use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::DataType;
@@ -40,6 +46,7 @@ impl Compiler<'_> {
 
         let mut columns = Vec::new();
         let mut fields = Vec::new();
+        // The argument always comes last in the stored order, so the sort keys end where it appears among them.
         for key in order.iter().take_while(|key| key.expr.clone().unalias() != input) {
             let options = SortOptions::new(!key.asc, key.nulls_first);
             fields.push(SortField::new_with_options(key.expr.get_type(schema)?, options));

@@ -8,6 +8,12 @@
 //! The methods return the index of the new operator in `self.nodes`. Each node also gets a `key`, the columns that
 //! identify its rows, and a *lineage*, a hash of what its rows mean. A restarted view recognizes its stored state by
 //! that hash, so the words that are hashed here are a part of the disk format.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `plan` compiles an input, `add`
+//! appends an operator, and `cache` opens a stored table for the next one. A `Side` has the keys and the stored rows of
+//! one input, with the *codecs* that encode them as bytes. If it is `counted_only`, it stores just the number of rows
+//! for each key.
 
 mod sorted;
 
@@ -92,6 +98,8 @@ impl Compiler<'_> {
             return Err(CompileError::unsupported(detail(join), "NOT IN over more than one plain value"));
         }
         let output = Arc::clone(join.schema.inner());
+        // The left rows are output if they have no match. Of the right rows, only their number for each value is
+        // needed.
         let operator = NotIn {
             left: self.side("left", left_keys, join.left.schema(), SideOutput::Unmatched, false)?,
             right: self.side("right", right_keys, join.right.schema(), SideOutput::Nothing, true)?,

@@ -9,6 +9,11 @@
 //!
 //! The methods return the index of the last new operator in `self.nodes`. The *finality* of a node says which of its
 //! rows can no longer change, and its *lineage* is the hash by which its stored state is recognized.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `plan` compiles an input, `add`
+//! appends an operator, and `cache` opens a stored table for the next one. A *codec* encodes rows as bytes. A *step* is
+//! one update of the view, and a *watermark* is the time before which a table expects no more rows.
 
 use std::sync::Arc;
 
@@ -104,6 +109,8 @@ struct RowRange {
 }
 
 impl Compiler<'_> {
+    /// Compiles the window and the projections of `first`. The caller still applies the filter, which can have further
+    /// conditions.
     pub(super) fn numbered(&mut self, first: FirstNumbers<'_>) -> Result<usize, CompileError> {
         let FirstNumbers { window, params, count, numbering, projections } = first;
         let input = self.plan(&window.input)?;

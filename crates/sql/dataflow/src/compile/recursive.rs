@@ -13,6 +13,11 @@
 //!
 //! The methods return the index of the new operator in `self.nodes`. The *lineage* of a node is a hash of what its rows
 //! mean, by which a restarted view recognizes its stored state.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `plan` compiles a part of the
+//! plan, `add` appends an operator, and `cache` opens a stored table for the next one. The `path` of a `Recursive` has
+//! the nodes from the work table to the end of the recursive term, which run again for each iteration.
 
 use std::sync::Arc;
 

@@ -20,6 +20,13 @@
 //!
 //! The output of a decided row does not have the value of the scalar. So a projection must remove the scalar, and
 //! nothing before that may use it otherwise.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. Its methods return the index of
+//! the new operator. `plan` compiles an input, and `cache` opens a stored table for the next operator. The *lineage* of
+//! a node is a hash of what its rows mean, by which a restarted view recognizes its stored state. A *watermark* is the
+//! time before which a table expects no more rows. `SideOutput::Extended` makes the operator keep a row that has no
+//! scalar, as a left join does.
 
 use std::sync::Arc;
 
@@ -171,6 +178,8 @@ impl Compiler<'_> {
         let words = format!("scalar comparison {keep:?} {null_equals_null}{operators}");
         let lineage = self.lineage(words, parameters, &inputs, &output);
 
+        // The columns that identify an input row identify an output row too, if there is at most one scalar. An empty
+        // key says so.
         let key = row_node.key.clone().filter(|_| scalar_node.key.as_ref().is_some_and(Vec::is_empty));
         let about = NodeDescription::new("ScalarComparison", compared.detail(value));
         let operator = ScalarComparison {

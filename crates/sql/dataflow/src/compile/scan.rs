@@ -7,6 +7,12 @@
 //! A source is *keyed* if its input says only "this key now has this row", as a topic does. It then stores the last row
 //! of each key, so that it can retract that row. Each node also has a *finality*, which says which of its rows can no
 //! longer change, and a *lineage*, the hash by which a restarted view recognizes its stored state.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. Its field `sources` describes
+//! the table that a scan reads, and `scanned` has the node of each source. `cache` opens a stored table for the next
+//! operator. `stateful` lists the operators with state, whose lineages together form the *fingerprint* that must match
+//! the stored state. The `key` of a node has the columns that identify its rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,6 +42,7 @@ impl Compiler<'_> {
         let mut unknown = None;
         plan.apply(|node| {
             let LogicalPlan::TableScan(scan) = node else { return Ok(TreeNodeRecursion::Continue) };
+            // The work table of `WITH RECURSIVE` gets its rows from inside the dataflow.
             if super::recursive::work_table_name(scan).is_some() {
                 return Ok(TreeNodeRecursion::Continue);
             }

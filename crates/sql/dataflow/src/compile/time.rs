@@ -12,6 +12,12 @@
 //! `input` and the results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node
 //! is a hash of its kind, its inputs and its `parameters`. A restarted view uses its stored state only if these hashes
 //! are unchanged, so they must cover all that affects the state.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `add` appends an operator, and
+//! `cache` opens a stored table for the next one. `EMIT ON WINDOW CLOSE` makes a view output a row only when the
+//! watermark has passed its window. The planner expresses that as a call of a `TimeCondition` in a filter. `DueKeys` is
+//! stored state that lists keys by the time at which they are due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -222,6 +228,7 @@ impl Compiler<'_> {
     ) -> Result<(), CompileError> {
         let times =
             watermarks.iter().filter(|(at, _)| matches!(keys[**at].get_type(schema), Ok(DataType::Timestamp(..))));
+        // If several keys have a watermark, the one with the greatest offset is used, because it is reached first.
         let Some(((column, watermark), (number, _))) =
             times.max_by_key(|(_, watermark)| watermark.offset_us()).zip(self.stateful.last())
         else {

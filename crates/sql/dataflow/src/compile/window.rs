@@ -4,6 +4,12 @@
 //! change reads only its neighbors (`window/neighbors.rs`). Any other call can depend on its whole partition.
 //! DataFusion then computes each changed partition again, which is correct for every function, but slow for large
 //! partitions.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `input` and the result are
+//! indexes into that list. `recompute` adds an operator that stores its input by some keys, and runs a DataFusion plan
+//! over the rows of each changed key. In that plan, `batch_plan::leaf` stands for those rows. The `key` of a node has
+//! the columns that identify its rows.
 
 mod neighbors;
 

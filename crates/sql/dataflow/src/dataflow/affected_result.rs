@@ -4,6 +4,12 @@
 //! example, `GROUP BY customer` keeps only the customer. Reads of rows with other values can then succeed.
 //!
 //! This uses only the values of the row, and no state. A retraction therefore gives the same answer as its insertion.
+//!
+//! `Dataflow` (in `dataflow.rs`) has the operators of a materialized view in `nodes`, each after its inputs, and `root`
+//! gives the result. A `Source` node is where the changes of a table enter. The `place` of a `Failure` has the node at
+//! which a row has failed, and its values. `AffectedRows` stands for all rows with certain values in some columns, so
+//! its default, without any values, means all rows. Its method `after` gives the affected output rows of an operator,
+//! or `None` if there are none.
 
 use std::collections::BTreeSet;
 
@@ -44,6 +50,7 @@ impl Dataflow {
         Ok(vec![AffectedRows::default()])
     }
 
+    /// Passes `rows`, which are in the output of the node `first`, through all later nodes to the result.
     fn affected_by_output(&self, first: usize, rows: AffectedRows) -> Result<Vec<AffectedRows>, DataflowError> {
         let mut affected = vec![BTreeSet::new(); self.nodes.len()];
         affected[first].insert(rows);

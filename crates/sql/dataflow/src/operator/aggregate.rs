@@ -9,6 +9,12 @@
 //! A *step* is one update of the view. Its input is changed rows with *weights*: +1 inserts a row, and -1 retracts it.
 //! The step first adds up this input for each group. For each changed group, it then retracts the old result row and
 //! inserts the new one, unless they are equal.
+//!
+//! `Operator` (in `operator.rs`) is the interface through which the view runs it. A *codec* encodes rows as bytes, and
+//! an `Arena` is a list of byte strings. `groups` has the `Totals` of each group: its number of rows, and a `Sum` for
+//! each call. A `Column` collects the output values of one call. A *global* aggregate has no keys. `Growth` tells the
+//! user how the state grows with the input. `Effect` says which output rows an input row can change, so that reads of
+//! the others succeed if that row fails.
 
 mod call;
 mod column;
@@ -66,6 +72,7 @@ impl Operator for Aggregate {
             let before = self.values_or_failure(key, first, -1, &mut states_before[folds.clone()], &mut columns)?;
             self.change(key, group, &changes)?;
             let after = self.values_or_failure(key, false, 1, &mut states_after[folds], &mut columns)?;
+            // The old and the new values were just appended. If they are equal, both are removed again.
             if before && after && columns.iter().all(Column::ends_equal) {
                 columns.iter_mut().for_each(|column| column.truncate(weights.len()));
                 continue;
@@ -273,6 +280,7 @@ impl Changes {
                 keys.len() as u32 - 1
             }));
         }
+        // A global aggregate has its one group even without input, so that the first step outputs its row.
         if aggregate.keys.is_empty() && keys.is_empty() {
             keys.push(&[]);
         }

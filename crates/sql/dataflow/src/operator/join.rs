@@ -10,6 +10,14 @@
 //! first order of a customer retracts the row that has that customer with NULLs. If the condition has only equal keys,
 //! a row is matched whenever the other side has rows with its key. If it also has a *residual* predicate, each row
 //! counts its matches (`RowCounts::matches`).
+//!
+//! `Operator` (in `operator.rs`) is the interface through which the view runs it. A `Group` is the multiset of encoded
+//! rows with one key, and a `Cache` keeps the groups in memory over a table on disk. A *codec* encodes rows as bytes,
+//! and an `Arena` is a list of byte strings. `Output` (in `join/output.rs`) collects the result, and decodes pairs
+//! whenever a batch is full (`ends_batch`). If it `is_full`, the remaining input is *deferred* to later steps.
+//!
+//! A row whose key (`row_expressions`) fails, or a pair whose residual fails, is left out and reported as a *failure*.
+//! `Effect` says which output rows an input row can change, so that reads of the others succeed if that row fails.
 
 mod effect;
 mod output;

@@ -7,6 +7,11 @@
 //! In a materialized view, it gets changed rows with *weights*: +1 inserts a row, and -1 retracts it. The operator
 //! stores the left rows by their values, and counts the right ones. While the right side stays in the same case, a
 //! change touches only the rows with its value. When the case changes, all left rows are read.
+//!
+//! `Operator` (in `operator.rs`) is the interface through which the view runs it. A `Side` (in `join.rs`) has the key
+//! expression of one input, its stored rows by that key, and the *codecs* that encode both as bytes. A `Group` is a
+//! multiset of encoded rows. Where only a count is needed, it has the empty row `&[]` with that count as its weight.
+//! The left rows with a NULL value are all stored under the empty key.
 
 use std::sync::Arc;
 

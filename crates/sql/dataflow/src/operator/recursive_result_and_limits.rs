@@ -30,6 +30,11 @@
 //! - A row waits to be accepted only if the limit is exceeded. All accepted rows belong to the complete result, so that
 //!   result exceeds the limit too, in whatever order the changes have arrived.
 //! - While the limit is exceeded, the output has no rows, because that order has decided which rows are accepted.
+//!
+//! The `Derivations` of a row count the copies that each iteration produces, and those that are `accepted`. Their
+//! `excess` is the number of unsupported copies, and `waiting` returns the copies that should be accepted next. A
+//! changed row has a *weight*: +1 inserts it, and -1 retracts it. A `Failure` is an error that the view stores with a
+//! weight too, so that it can end again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -112,6 +117,7 @@ impl Operator for Recursive {
         self.current.size_bytes = stored.unwrap_or(Some(0)).ok_or(DataflowError::Malformed)?;
         self.current.was_exceeded = self.is_exceeded()?;
 
+        // The non-recursive term is iteration 0.
         self.record(inputs[0], |_| 0)?;
         self.record_recursive_term(inputs[1])?;
         Ok(ZBatch::empty(Arc::clone(&self.output)))
@@ -199,6 +205,8 @@ impl Recursive {
             let no_values = batch_of(&Arc::new(Schema::empty()), Vec::new(), 1)?;
             self.failures.0.push(Failure { row: String::new(), ..Failure::new(error, &no_values, weight)? });
 
+            // This lets `add_change` record the changes below. If the limit is exceeded now, they add up to the
+            // retraction of the rows that were output before this step.
             step.was_exceeded = false;
             for (key, derivations) in self.rows.all()? {
                 step.add_change(split(key).1, -weight * derivations.accepted.count);
@@ -227,6 +235,8 @@ impl Recursive {
             }
 
             self.current.size_bytes += self.limit.cost(row) * i128::from(*weight);
+            // A larger row is not stored. Its cost alone exceeds the limit, so the query fails for as long as it is
+            // produced.
             if row.len() <= ROW_BYTES_MAX {
                 self.update(iteration, row, |derivations| derivations.add(iteration, *weight))?;
             }

@@ -8,6 +8,12 @@
 //!
 //! A row is stored with the first and the last time that it covers, which are usually both its own time. If sessions
 //! cannot split and the output does not need the time, it covers its whole session, so equal rows are stored once.
+//!
+//! The operator belongs to a materialized view. Each *step* updates that view with changed rows, which have *weights*:
+//! +1 inserts a row, and -1 retracts it. `Sorted` keeps the encoded rows of each key in byte order, which here is the
+//! order of their first times. A *codec* encodes rows as bytes, and an `Arena` is a list of byte strings. `Growth`
+//! tells the user how the state grows with the input. `Effect` says which output rows an input row can change, so that
+//! reads of the others succeed if that row fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -186,6 +192,8 @@ impl Sessions {
             is_near
         })?;
 
+        // A change can close the gap to a later stored row, and that row can reach further changes. So both extend
+        // `last` in turn.
         let mut count = 0;
         let mut extend_to = |mut last: i64| {
             while let Some((_, next)) = changes.get(count).filter(|(_, next)| is_near(last, next.first, gap_us)) {
@@ -213,6 +221,8 @@ impl Sessions {
     fn delete_closed(&mut self, watermark: i64) -> Result<(), StateError> {
         let keys = self.ends.take(watermark.saturating_add(1))?;
         for key in BTreeSet::from_iter(keys.iter()) {
+            // Walks back from the watermark to the start of the session that is still open. All earlier rows are
+            // deleted.
             let mut first_open = watermark;
             self.rows.descend(key, Some(&time_prefix(watermark)), |found| {
                 let row = TimedRow::decode(found.row, found.weight);

@@ -8,6 +8,11 @@
 //! A key can be in several partitions, and the latest of their changes determines its row. A change that loses is
 //! *outranked*. A *placeholder*, such as NULL, stands for a value that does not fit its column. If the query reads one,
 //! the row is reported as a failure instead of being output.
+//!
+//! A *dataflow* is the graph of operators of a materialized view, and a *step* is one update of it. The dataflow calls
+//! `take_in` for a source, instead of `Operator::step`. Output rows have *weights*: +1 inserts a row, and -1 retracts
+//! it. A stored row is a `MarkedRow`: its encoded values, with the list of its `unfit` columns, which have
+//! placeholders. An `Origin` names the record that has caused an output row, for the report if that row fails later.
 
 mod placeholders;
 

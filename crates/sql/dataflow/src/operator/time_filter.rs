@@ -25,6 +25,12 @@
 //!
 //! Invariant: a change is in the output exactly if it is due and sorts before all stored changes. So the output never
 //! has a row twice or retracts one that it lacks, even if input arrives while due changes remain.
+//!
+//! `future` has the stored changes, all under the empty key `&[]`. It is a `Sorted`, which keeps rows in byte order,
+//! and each row there consists of the time, the encoded input row and the reported results. `ClockComparison::changes`
+//! gives the times at which a comparison flips, beginning from false. `^= TRUE` flips such a result. `Growth` tells the
+//! user how the state grows with the input. `Effect` says which output rows an input row can change, so that reads of
+//! the others succeed if that row fails.
 
 use std::sync::Arc;
 
@@ -106,7 +112,8 @@ impl Operator for TimeFilter {
         let current = self.take_in(inputs[0], &times)?;
         let change = ZBatch::concat(&self.output, vec![due, current])?;
 
-        // The step that closes a window can also have its last update.
+        // The step that closes a window can also have its last update. The old row is then both released and retracted,
+        // and the two must cancel, because the output may only append.
         Ok(if self.conditions.watermark.is_some() { change.consolidate(&self.codec)? } else { change })
     }
 

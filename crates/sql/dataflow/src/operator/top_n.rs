@@ -8,6 +8,12 @@
 //!
 //! All rows are stored, because the next one must move up when one of the first is retracted. If the input only
 //! appends, that cannot happen, so only the first rows are stored.
+//!
+//! `Operator` (in `operator.rs`) is the interface through which the view runs it. A `Group` is the sorted multiset of
+//! the encoded rows of one partition, and a `Cache` keeps the groups in memory over a table on disk. A *codec* encodes
+//! rows as bytes, and an `Arena` is a list of byte strings. An `ordered_row` is an encoding from which the sort key can
+//! be taken again, which ranks need to find ties. `Growth` tells the user how the state grows with the input. `Effect`
+//! says which output rows an input row can change, so that reads of the others succeed if that row fails.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -173,6 +179,8 @@ impl Selection {
     fn read(self, group: &Group, selected: &mut NumberedRows) -> i64 {
         selected.clear();
 
+        // `passed` counts the copies before this row. `position` is its rank from 0, which it shares with its peers if
+        // ties count.
         let mut passed = 0;
         let mut position = -1;
         let mut peers = None;

@@ -29,6 +29,12 @@
 //! For example, the rows with the values 1, 5 and 3 have the running maxima 1, 5 and 5. A row with the value 2 is
 //! inserted after the first. It continues from the seed 1, and gets 2. The next row still gets 5, so the rest of the
 //! partition is unchanged. With a running sum, all later rows would change.
+//!
+//! `Sorted` keeps the rows of each partition in byte order, each with a weight and a value. A stored row is an
+//! `ordered_row`: its sort key and then its columns. Its results begin with an error message if a call has failed
+//! (`results::split`), and the row is then reported as a *failure* instead of being output. A *codec* encodes rows as
+//! bytes, and an `Arena` is a list of byte strings. `Growth` tells the user how the state grows with the input.
+//! `Effect` says which output rows an input row can change, so that reads of the others succeed if that row fails.
 
 mod call;
 mod reach;
@@ -180,6 +186,8 @@ impl Window {
         step_memory::reserve(sizes.fold(0, usize::saturating_add))?;
 
         let mut pending = self.store_rows(changes.collect(), output)?;
+        // `lookahead` is the number of further rows that a run includes after a change. It grows until the results stop
+        // changing.
         let mut lookahead = 0;
         while !pending.is_empty() {
             pending = self.recompute(pending, lookahead, output)?;

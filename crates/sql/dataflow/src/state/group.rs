@@ -7,6 +7,10 @@
 //!
 //! A group is loaded as a whole, but each row is its own entry on disk, so a checkpoint writes only the rows that have
 //! changed. A removed row stays in memory with the weight zero until its deletion is written.
+//!
+//! A `Cache` keeps the groups of an operator in memory, and uses the trait `Entry` to load and save them. A
+//! *checkpoint* is the moment at which the view saves its state. `key_layout` builds the keys and values on disk, and
+//! replaces a long key or row by its hash.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +54,9 @@ pub(crate) struct RowCounts {
     pub weight: i64,
     /// Weight of the rows of the other side that match it, where a join counts them row by row.
     pub matches: i64,
+    // Whether the row has changed since the last save.
     dirty: bool,
+    // Whether the table on disk has the row, so that its removal must be written.
     in_table: bool,
 }
 
@@ -204,6 +210,7 @@ impl Entry for Group {
         let prefix = key_layout::of_key(key);
         let mut save = |row: &[u8], tally: &mut RowCounts| -> Result<(), StateError> {
             tally.dirty = false;
+            // A row that was added and removed since the last save needs no write.
             if !std::mem::replace(&mut tally.in_table, true) && tally.weight == 0 {
                 return Ok(());
             }

@@ -6,6 +6,11 @@
 //! with the highest *rank* does, which is its LSN, and then its timestamp. The others are *superseded*. They are kept,
 //! because a later change in their partition can depend on them, and a truncation of the winning partition can make
 //! them the row again.
+//!
+//! The *LSN* of a change is the number of the log entry that has its record. A *truncation* deletes the rows of one
+//! partition. `Cache` keeps the `LastRow` of each key in memory over a table on disk, and uses the trait `Entry` to
+//! load and save it. A cache is `complete` if it has all entries of its table. `slot_with` loads one entry with the
+//! given function, unless it is in memory. `key_layout` builds the keys and values on disk.
 
 use bytes::Bytes;
 use daybook_kv::{KvTable, TablesBatch};

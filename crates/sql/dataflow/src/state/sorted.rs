@@ -134,7 +134,8 @@ impl Sorted {
             let child = self.page(key, id)?.child(at);
             self.renew_in(key, child, from, end)?;
 
-            // The copy for the first child is never compared, so a later call for its range would not find it.
+            // The first child gets an empty bound. Its bound is never compared, so a later call for the range of that
+            // row would not find a copy there.
             let mut first = Vec::new();
             if at > 0 {
                 self.ascend_in(key, child, &[], &mut |stored| {
@@ -143,7 +144,8 @@ impl Sorted {
                 })?;
             }
             if self.page(key, id)?.get(at).row != first {
-                // In the other order, a branch with one child would become an empty leaf.
+                // The new cell is inserted first, because removing the only cell of a branch would make it an empty
+                // leaf.
                 self.update(key, id, |page| {
                     page.insert(at + 1, &first, child, &[]);
                     page.remove(at..at + 1);
@@ -322,6 +324,8 @@ impl OperatorState for Sorted {
         self.pages.commit_into(batch)
     }
 
+    /// Whether a row was retracted more often than it was inserted. The view asks after each update (*step*), because a
+    /// count may be negative only in the middle of one.
     fn has_negative_count(&mut self) -> Result<bool, StateError> {
         for (key, row) in std::mem::take(&mut self.negative_rows) {
             if self.read(&key, &row, |stored| stored.weight < 0)? == Some(true) {
@@ -331,6 +335,7 @@ impl OperatorState for Sorted {
         Ok(false)
     }
 
+    /// The keys that have got their first row since the last call. A new key shows as a new root page.
     fn take_new_keys(&mut self) -> Arena {
         let mut keys = Arena::default();
         for key in self.pages.take_new_keys().iter().filter_map(|page_key| page_key.strip_suffix(&ROOT.to_be_bytes())) {

@@ -5,6 +5,11 @@
 //! allow every row. A definition cannot follow the rename, so it becomes invalid instead.
 //!
 //! Another label can take the name, for example if two labels exchange their names. Only their ids in the database show that.
+//!
+//! `CapturedTable` and `CapturedColumn` (in `captured_table.rs`) are the stored description of such a table and its
+//! columns. They follow the present catalog of the database, while the rows can be behind. `values_from` is the LSN
+//! (log position) from which the rows have the values of a column, or `None` until the source has caught up.
+//! `upstream.sql_type` lists the *labels*, or values, of an enum after the word `ENUM`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,12 +55,14 @@ impl CapturedColumn {
 
         let ids = &self.upstream.label_ids;
         let names_by_id = BTreeMap::from_iter(ids.iter().map(|(label, id)| (*id, label.as_str())));
+        // A label remains only if its name exists, and its id has not moved to another name.
         let has_label = |label: &str, id: Option<u32>| {
             let present_name = id.and_then(|id| names_by_id.get(&id).copied());
             now.contains(label) && present_name.is_none_or(|name| name == label)
         };
 
         for lost in &old.lost_labels {
+            // A label stays lost while another label has its name.
             let is_still_taken = before.contains(&lost.label) && ids.get(&lost.label).copied() != lost.id;
             if is_still_taken || !has_label(&lost.label, lost.id) {
                 self.lost_labels.push(lost.clone());

@@ -12,6 +12,12 @@
 //!
 //! A column has two ids that survive renames: `id` in the SQL table, and `id_in_topic` in the `SchemaHistory` of the
 //! topic. That history lists the *versions* of the table, each with the names and ids that the columns had at one time.
+//!
+//! `CapturedTable` (in `captured_table.rs`) is the stored description of a SQL table that a source copies from a
+//! database. `self` already has the new `columns`, and `dropped` has those that still wait for a successor. A successor
+//! lists the ids of the columns that it replaces as its `predecessors`. `upstream.name` is the name of a column in the
+//! database. If it is an enum, `find_lost_labels` and `keep_ranks` carry over what is known about its values and their
+//! order.
 
 use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde::{Deserialize, Serialize};

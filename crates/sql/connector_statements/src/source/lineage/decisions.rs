@@ -11,6 +11,12 @@
 //! `origin` is the table that the options name, and its `columns` are the withheld ones. A waiting table has an entry
 //! with the kinship `Suspect`. `row_rules` follows the conditions and exclusions in the same way. A *scratch* table is
 //! the temporary copy that a migration tool makes, such as `_users_new`.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). `names` says whether the option `tables` has the exact name of a table, and `matches`
+//! whether it selects the table in any way. `Lineage::of` returns the entries of a table, and `migrated` has the tables
+//! that a migration tool is known to copy. `TableFacts` describes a table as the catalog of the database has it. Its
+//! `id` is 0 if the database has no ids, and it `is_selected` if the source would capture it.
 
 use daybook_text::quoted;
 
@@ -85,6 +91,7 @@ impl Lineage {
             };
             let columns = Vec::from_iter(table.columns.iter().filter_map(suspect));
             if !columns.is_empty() {
+                // `seen` remembers the present column names, by which a later rename of a withheld column is noticed.
                 let seen = table.names().map(name_hash).collect();
                 suspects.push(Followed {
                     columns,
@@ -106,7 +113,8 @@ impl DatabaseSource {
             || self.outbox.as_ref().is_some_and(|outbox| outbox.table == *table)
     }
 
-    /// Why capturing the table would publish what is withheld, with the statements that decide.
+    /// The reason why the table cannot be captured, as an error whose hint has the statements that resolve it. The
+    /// table either waits for a decision, or its key has a withheld column. `None` if it can be captured.
     pub fn withholding_obstacle(&self, table: &TableFacts) -> Option<SqlError> {
         let source = quoted(&self.name);
         let name = &table.name;

@@ -13,6 +13,11 @@
 //! - `columns` are the *withheld* ones, which are masked or omitted. Each has its first name as `origin`.
 //! - An entry `is_gone` if its table was dropped or renamed. A table that takes the name inherits it.
 //! - An entry `waits` if its table is only suspected to be a copy. That table is not captured until the user decides.
+//!
+//! `Lineage` is defined in `lineage.rs`, and `followed` has its entries, oldest first. `moved_to` copies an entry for
+//! another table, and `add` inserts it or merges it with an existing one. The `number` of a column is PostgreSQL's
+//! attribute number. `row_rules` follows the conditions and exclusions, and `names` and `topics` decide which topic
+//! each table has. `DatabaseSource` has the options of the source.
 
 use std::collections::BTreeSet;
 
@@ -32,10 +37,13 @@ impl Lineage {
             self.followed.retain(|entry| entry.is_in_options(source));
         }
 
+        // Renames are followed by id first, so that the names are then matched with the tables that have them now.
         self.follow_ids(&catalog);
         self.bind_options(source);
         self.bind_names(&catalog);
         self.follow_columns(&catalog);
+        // A new entry for a parent or a detached table can have further relatives, so this repeats until nothing
+        // changes.
         while self.follow_relatives(&catalog) {
             self.follow_columns(&catalog);
         }
@@ -145,6 +153,7 @@ impl Lineage {
         relatives.into_iter().map(|entry| self.add(entry)).filter(|has_changed| *has_changed).count() > 0
     }
 
+    /// Limits the number of entries for tables that are gone.
     pub(super) fn forget_oldest(&mut self) {
         // The newest entry for a name in the options always remains.
         let mut kept = 0;
@@ -203,7 +212,8 @@ impl Followed {
     }
 
     fn follow_columns(&mut self, table: &TableFacts) {
-        // Without ids, the catalog can be ahead of the statements that rename and drop columns.
+        // Columns are followed here only if the database has ids. Otherwise the catalog can be ahead of the changes
+        // that the source reads, so `statements.rs` follows the statements that rename and drop them.
         for column in self.columns.iter_mut().chain(&mut self.published).filter(|_| table.id != 0) {
             let by_number = table.columns.iter().find(|found| found.number == column.number);
             match by_number.or_else(|| table.column(&column.name)) {
@@ -220,6 +230,7 @@ impl Followed {
         for found in &table.columns {
             self.follow_reused_name(found.number, &found.name);
         }
+        // A column that the database computes from a withheld one is withheld too.
         self.follow_generated(&table.generated);
 
         let has_list = self.kinship == Kinship::Same && !self.listed.is_empty();

@@ -8,6 +8,16 @@
 //! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies. It has the names in
 //! the options as `origin`, and the present ones as `table` and `name`. A selection has *moved* if its table was
 //! renamed. Its written name is *reused* if another table has taken it since.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). A *selection* is one item of its option `tables`. `names` says whether one has the
+//! exact name of a table, `takes` whether the table is captured, and `moved_selections` pairs each written name with
+//! the present one.
+//!
+//! In an entry, `listed` is the column list, which is empty for masks, and `published` follows the listed columns.
+//! `columns` are *withheld*, which means masked or omitted. An entry `is_gone` if its table is, and `waits` (as a
+//! `Suspect`) if its table may be a copy of withheld values. `row_rules` follows conditions and exclusions, and an
+//! *alias* is another name that their table has got.
 
 use std::collections::BTreeSet;
 
@@ -77,6 +87,8 @@ impl DatabaseSource {
         self.moved_selections().any(|(written, _)| selection.takes(written))
     }
 
+    /// The option `tables` with present names. A name that was freed by a rename is omitted, unless another table has
+    /// taken it.
     fn present_selections(&self, captured: &[&TableName]) -> Vec<TableSelection> {
         let mut selections = Vec::new();
         for selection in &self.tables {
@@ -89,6 +101,8 @@ impl DatabaseSource {
             }
         }
 
+        // A renamed table gets its own item, and so does each table whose column list or condition was written for
+        // another name.
         let moved = self.moved_selections().map(|(_, present)| present);
         let moved = moved.filter(|present| self.lineage.names.is_reused(present));
         let lists = self.existing_entries().filter(|entry| !entry.listed.is_empty()).map(|entry| &entry.table);

@@ -11,6 +11,13 @@
 //! The *origin* of a condition is the table name for which the option `tables` has it. PostgreSQL has ids for its
 //! tables, so its rules follow the catalog (`observe`). MySQL has none, so its rules follow the statements that change
 //! names (`apply`), and each id is 0.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). `RowRules` is a part of that lineage. `names` says whether the option `tables` has the
+//! exact name of a table, and `has_decided` whether that option, a mask or the outbox names it. `selected_as` is the
+//! earlier name by which a renamed table is selected. `Catalog` has the present tables of the database, and one
+//! `is_selected` if it is captured into a topic of its own. A `BoundCondition` ties the column names in a condition to
+//! the columns of one table, so that it survives their renames.
 
 use std::collections::BTreeSet;
 
@@ -254,6 +261,8 @@ impl FollowedRule {
     fn follow_names(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         for alias in &mut self.aliases {
             alias.is_gone = true;
+            // Only a dropped table stays known by the id in its alias. An existing one gets its id back below, under
+            // its present name.
             if catalog.by_id.contains_key(&alias.id) {
                 alias.id = 0;
             }

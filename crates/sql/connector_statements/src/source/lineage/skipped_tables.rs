@@ -6,6 +6,12 @@
 //! The connector reports what has created each such table. A table that the option names explicitly is not skipped.
 //!
 //! Invariant: a table that the source already captures is never skipped.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). The lineage is what the source has learned about the tables of that database, and is
+//! stored with its position. `has_begun` is true once it has read the catalog. `has_decided` says whether an option
+//! names the table itself. The *first name* of a sink is the one with which it was created, and the first *timeline* is
+//! an id that identifies the cluster.
 
 use std::collections::BTreeSet;
 
@@ -54,6 +60,8 @@ impl Lineage {
         let former_sinks = &mut self.skipped.former_sinks;
         tables.retain(|(_, creator)| {
             let TableCreator::Sink(name) = creator else { return true };
+            // At the first check, an unknown sink was dropped earlier. Its tables are then ordinary ones, also in later
+            // checks.
             if !self.has_begun && !sinks.names.contains(name) {
                 former_sinks.insert(name.clone());
             }

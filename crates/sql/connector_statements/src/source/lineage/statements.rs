@@ -15,6 +15,12 @@
 //!
 //! A migration tool fills a *scratch* table, such as `_users_new`, and renames it to `users`. That table gets the
 //! entries of its original, and does not wait.
+//!
+//! `Lineage` and `Followed` are defined in `lineage.rs`. `of` returns the entries of a table, `moved_to` copies an
+//! entry for another table, and `add` inserts or merges one. Their argument 0 is the id that such a database lacks. Two
+//! entries have the same *rule* if they come from the same masks or column list. `seen` has the hashes of the column
+//! names that the table had beside the withheld ones. The source also reads the present catalog, which can be ahead of
+//! these statements.
 
 use super::{ColumnFacts, Followed, GeneratedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::scratch_tables::{is_copy_of, is_scratch};
@@ -102,6 +108,8 @@ impl Lineage {
         self.forget_oldest();
     }
 
+    /// Handles `CREATE TABLE table LIKE like`. The new table gets the entries of `like`. It waits, unless it is a
+    /// scratch copy, already has entries of its own, or is named in the options.
     fn create_like(&mut self, source: &DatabaseSource, table: &TableName, like: &TableName) {
         self.note_existence(table);
         let is_migration = is_copy_of(table, like);
@@ -134,6 +142,7 @@ impl Lineage {
 
         let is_replacement = self.of(0, to).any(|entry| !entry.waits());
         for mut entry in moved {
+            // A waiting table that takes the name of a table with entries replaces that table, and so stops waiting.
             if entry.waits() && is_replacement {
                 let Some(old) = self.of(0, to).find(|old| old.has_rule_of(&entry)) else { continue };
                 entry.kinship = old.kinship;
@@ -142,6 +151,8 @@ impl Lineage {
         }
     }
 
+    /// Marks the entries as gone. Those of waiting tables and scratch copies are removed, so that no later table
+    /// inherits them.
     fn drop_tables(&mut self, is_dropped: impl Fn(&TableName) -> bool) {
         self.followed.retain_mut(|entry| {
             entry.is_gone |= is_dropped(&entry.table);

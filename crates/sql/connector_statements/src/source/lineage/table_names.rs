@@ -14,6 +14,11 @@
 //! takes the freed name after that time is a new table, and gets a new topic.
 //!
 //! Invariant: no two names have the same identity.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). The lineage is stored with the position of the source, and its field `names` is the
+//! `TableNames` of this file. `source.takes` says whether a table is captured, and `source.names` whether the option
+//! `tables` has its exact name. `topic_of_identity` (in `topic_names.rs`) derives the name of the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -167,6 +172,7 @@ impl TableNames {
         }
     }
 
+    /// Implements [`Lineage::move_tables`]. A move to an omitted name, such as an excluded one, counts as a drop.
     fn follow(
         &mut self,
         source: &DatabaseSource,
@@ -254,6 +260,7 @@ impl TableNames {
         !entry.related.is_empty() || self.entries.iter().all(|other| !other.related.contains(&identity))
     }
 
+    /// Lets the table of `replacing` take `name`, with the topic that a dropped table has left there.
     fn replace(&mut self, name: &TableName, replacing: &NameEntry) {
         self.put(NameEntry { former: Some(replacing.identity()), dropped: None, ..self.entry_for(name) });
         self.relate(name, replacing.identity());
@@ -270,12 +277,14 @@ impl TableNames {
         self.put(entry);
     }
 
+    /// Stores `entry` as a name that no table has now. It keeps its identity for the next table with that name.
     fn vacate(&mut self, entry: NameEntry) {
         let last = self.entries.iter().filter_map(|other| other.dropped).max().unwrap_or(0);
         let selected_as = entry.selected_as.filter(|earlier| *earlier != entry.name);
         self.put(NameEntry { dropped: Some(last + 1), former: None, selected_as, ..entry });
     }
 
+    /// Notes that the topic of `other` also has rows of the table `name`.
     fn relate(&mut self, name: &TableName, other: TableIdentity) {
         let mut entry = self.entry_for(name);
         entry.related.retain(|known| *known != other);

@@ -9,6 +9,12 @@
 //! The lineage has an *entry* (`Followed`) for each mask or column list that applies to a table. Its `columns` are
 //! *withheld*: masked if `listed` is empty, and otherwise omitted. Each has its first name as `origin`. A table's `id`
 //! and a column's `number` are PostgreSQL's oid and attribute number, or 0 if the database has none.
+//!
+//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
+//! `Lineage` (in `lineage.rs`). `selection` returns the item of the option `tables` that selects a table, with its
+//! column list. `Lineage::of` returns the entries of a table. An entry `covers` the present and first names of its
+//! withheld columns, and `publishes` its listed ones. Its `members` are the partitions and children of its table, and
+//! its kinship is `Same` if that table is the one that the options name.
 
 use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::database::DEFAULT_TOPIC;
@@ -42,6 +48,8 @@ impl DatabaseSource {
         // tables, which can have more columns.
         let has_list = |entry: &Followed| entry.kinship == Kinship::Same && !entry.members.contains(&id);
         let own_list = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
+        // The options first apply by name. Once an entry follows the column list, only that entry applies it, because a
+        // listed column can have been renamed.
         let is_followed = self.lineage.of(id, table).any(|entry| has_list(entry) && entry.listed == own_list);
         let masks = Vec::from_iter(self.mask.iter().filter(|mask| mask.table == *table));
         let by_options = |&(name, is_key): &(&str, bool)| match masks.iter().any(|mask| mask.column == name) {
@@ -72,8 +80,9 @@ impl DatabaseSource {
         treatments
     }
 
-    /// Changes if the option `topic` or the treatment of existing columns does. The earlier records are then out of date.
-    /// A rename does not change it. Empty if all columns are published to the default topic.
+    /// Returns a text that the source stores, and compares later to learn whether the earlier records of a table are
+    /// out of date. It changes if the option `topic` or the treatment of existing columns does, but not with a rename.
+    /// It is empty if all columns are published to the default topic.
     pub fn treatment_summary(&self, id: u32, table: &TableName, columns: &[(&str, bool)]) -> String {
         let listed = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
         let first_name = |name: &str| {
@@ -151,11 +160,14 @@ fn possible_positions(table: &TableFacts, logged: &[&str], number: u32, names: [
         return current.filter(|position| *position < logged.len()).into_iter().collect();
     }
 
+    // The position is lowest if all dropped columns before it were already gone, and `number - 1` if none was. A
+    // position in that range that has one of the column's `names` decides.
     let first = table.columns.iter().filter(|column| column.number < number).count();
     let possible = first..logged.len().min(number as usize);
     let is_other = |name: &str| table.columns.iter().any(|column| column.name == name && column.number != number);
     let named = possible.clone().find(|position| names.contains(&logged[*position]) && !is_other(logged[*position]));
-    // A column that still exists can have had the name of another, after which it was swapped.
+    // Otherwise all positions in the range count. For a dropped column, those with the name of another column are
+    // excluded. A column that still exists can have exchanged its name with that other one, so for it none is excluded.
     let unnamed = possible.filter(|position| current.is_some() || !is_other(logged[*position]));
     named.map_or_else(|| unnamed.collect(), |position| vec![position])
 }

@@ -8,6 +8,12 @@
 //! A *watermark* is the time before which a table expects no more rows, and the `finality` of a node says which of its
 //! columns have one. In the example, a row of `a` has the period from `a.at` to one hour later. It can be deleted when
 //! the watermark of `b.at` has passed the end of that period.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `has_append_layout` says
+//! whether an input only appends, and `cache` opens a stored table for the operator that is added next. `kept` tells
+//! whether a type of join outputs pairs, and which rows of each side it outputs on their own. The *residual* is the
+//! condition besides the equal keys. `Timers` list the keys by the time at which their rows can be deleted.
 
 use std::sync::Arc;
 
@@ -97,6 +103,7 @@ impl Compiler<'_> {
         keys: Vec<Arc<dyn PhysicalExpr>>,
         keep: SideOutput,
     ) -> Result<Side<TimedRows>, CompileError> {
+        // The rows of this side expire by the watermark of the other side, whose later rows could still match them.
         let timers = self
             .start_watermark(inputs, 1 - side)
             .map(|watermark| self.timers(&format!("timers{side}"), watermark.clone()));

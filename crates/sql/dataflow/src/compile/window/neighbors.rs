@@ -10,6 +10,13 @@
 //!
 //! If the rows are ordered by a time with a *watermark*, before which no more rows arrive, the operator gets `Timers`,
 //! by which it deletes the rows that no later row can reach.
+//!
+//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
+//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `input` and the results are
+//! indexes into that list. `cache` opens a stored table for the next operator, and `close_partitions` makes an operator
+//! delete the partitions whose key is a time that the watermark has passed. The *lineage* of a node is a hash by which
+//! its stored state is recognized, and its *finality* says which rows can no longer change. A *fold* is a user-defined
+//! aggregate.
 
 use std::sync::Arc;
 
@@ -146,6 +153,7 @@ impl Compiler<'_> {
     /// The watermark of the first sort key, if no row can arrive before it. A row with NULL can arrive at any time.
     fn event_time_order(&self, order: &[SortExpr], schema: &DFSchema, input: usize) -> Option<ColumnWatermark> {
         let time = match &order.first().filter(|key| key.asc && !key.nulls_first)?.expr {
+            // The planner can wrap the sort key of a `RANGE` frame in this call, whose first argument is the time.
             Expr::ScalarFunction(call) if call.name() == "daybook_range_key" => &call.args[0],
             time => time,
         };
@@ -170,6 +178,7 @@ fn frame_reach(call: &WindowFunction, schema: &DFSchema) -> Option<Reach> {
             let extent = Extent { rows: usize::try_from(offset.unsigned_abs()).ok()?, ..Extent::default() };
             Some(one_sided(extent, (name == "lag") == (offset >= 0)))
         }
+        // Only the last row of the frame is read, so its unbounded start does not matter.
         "last_value" if !ignores_nulls(call) && includes_start_and_current_row(frame) => reach_of(&frame.end_bound),
         _ if is_aggregate || matches!(name, "first_value" | "last_value" | "nth_value") => {
             Some(reach_of(&frame.start_bound)?.union(reach_of(&frame.end_bound)?))

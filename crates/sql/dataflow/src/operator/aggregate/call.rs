@@ -6,6 +6,9 @@
 //! its weight says. A retraction has a negative weight, and so subtracts. A call such as `min` or `count(DISTINCT …)`
 //! needs the values themselves, which are stored for each group in an `Extreme`. Rows with a NULL argument, and rows
 //! that the call's `FILTER` rejects, get the weight zero.
+//!
+//! A `Group` is a sorted multiset of encoded values, and a `Cache` keeps one for each group key, in memory over a table
+//! on disk. A *fold* is a user-defined aggregate (`fold.rs`).
 
 use std::sync::Arc;
 
@@ -131,6 +134,7 @@ impl Call {
         // The loops can read the value of a NULL argument without a test, because its row has the weight zero.
         match self.kind {
             Kind::BoolAnd | Kind::BoolOr => {
+                // For these calls, `count` counts the true values, and `integer` the false ones.
                 let values = arguments[0].as_boolean();
                 for (index, (group, count)) in rows {
                     if values.value(index) {

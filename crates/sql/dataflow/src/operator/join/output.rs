@@ -8,6 +8,10 @@
 //!
 //! One row can have any number of partners. So this also measures the output, and lets the join defer the rest of its
 //! input to later steps when the limit is reached.
+//!
+//! A `ZBatch` is a batch of rows with their weights, and `input` is the change of `mine`. The rows of `theirs` come
+//! from the stored state as bytes, which `their_codec` decodes. An `Arena` is a list of such byte strings.
+//! `step_memory` fails a step that would need more memory than it may use.
 
 use std::sync::Arc;
 

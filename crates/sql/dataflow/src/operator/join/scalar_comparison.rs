@@ -13,6 +13,12 @@
 //! with the columns of its scalar, and a later operator evaluates the comparison as it was written.
 //!
 //! Invariant: the output has one row for each row of the plain join. That also holds while a key has several scalars.
+//!
+//! A `Side` (in `operator/join.rs`) has the keys and the stored rows of one input. `Sorted` keeps the rows of each key
+//! in byte order, and a `Group` is a multiset of rows. `Change` has the encoded keys and rows of one input, and their
+//! `order`, insertions first. A row with a NULL key usually cannot match (`can_match`). A *codec* encodes rows as
+//! bytes, and an `Arena` is a list of byte strings. If the output of one update (*step*) exceeds its `OutputLimit`, the
+//! remaining input is *deferred* to later steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -194,6 +200,7 @@ impl ScalarComparison {
     /// Stores the `changed` scalars of one key, and outputs the rows whose outcome they change.
     fn change_key(&mut self, key: &[u8], changed: &[(&[u8], i64)], pairs: &mut Pairs) -> Result<(), DataflowError> {
         let comparisons = &self.comparisons;
+        // `padding_weight` is +1 if the key has lost its last scalar, and -1 if it has got its first.
         let padding_weight = self.scalars.rows.update(key, |scalars| {
             let was_missing = scalars.weight() <= 0;
             changed.iter().for_each(|(scalar, weight)| scalars.add(scalar, *weight));

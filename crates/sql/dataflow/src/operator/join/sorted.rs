@@ -10,6 +10,13 @@
 //! The join belongs to a materialized view. Changed rows have *weights* (+1 inserts, -1 retracts). `mine` is the side
 //! that changes, and `theirs` is the other one. If the output gets too large, the remaining input is *deferred* to a
 //! later call.
+//!
+//! `Sorted` keeps the encoded rows of each key in byte order, each with a weight and a value. `Change`, `Candidates`
+//! and `Side` are in `operator/join.rs`: the encoded change of one input, the pairs that wait for the residual
+//! condition, and the keys and stored rows of one input. `Output` (in `output.rs`) collects the result. `Operator` (in
+//! `operator.rs`) is the interface through which the view runs it. `Growth` tells the user how the state grows with the
+//! input. `Effect` says which output rows an input row can change, so that reads of the others succeed if that row
+//! fails.
 
 use std::sync::Arc;
 
@@ -251,6 +258,8 @@ impl TimedRows {
         let PeriodColumns { start, end } = self.period;
         let earliest_end = time_prefix(period.start);
         let from = if end.is_some() { &earliest_end[..] } else { &[] };
+        // The scan begins with the first row that ends late enough. It can stop at the first that starts too late only
+        // if the order of the ends is also that of the starts.
         let is_sorted_by_start = end.is_none_or(|(end, _)| Some(end) == start);
 
         Ok(self.sorted.ascend(key, from, |other| {

@@ -8,6 +8,11 @@
 //!
 //! The results of a call are therefore its value, followed by whatever else it needs to continue after that row. For
 //! `avg`, that is the sum and the count. Rows with equal sort keys are *peers*.
+//!
+//! `Runs` (in `runs.rs`) has the rows of all runs in one list. The `rows` and `affected` of a `Run` are ranges in that
+//! list, and its `seed` is an index into the arrays `seeds`, or `None` at the start of a partition. Only affected rows
+//! have results, and `result_of` gives the index of a row among those. `Errors` collects the rows whose call has
+//! failed, so that one such row does not stop the view.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -3,6 +3,11 @@
 //! A page is a sorted list of *cells*, whose bytes share one buffer. In a leaf, each cell has a row, its weight and a
 //! value. A branch has a cell for each child, with a lower bound of the child's rows, and with its id in place of a
 //! weight. The bound of the first child is ignored.
+//!
+//! `Sorted` (in `sorted.rs`) is stored state for the operators of a materialized view. The *weight* of a row is usually
+//! the number of its copies, and a row with the weight zero is removed. A cache keeps the pages in memory, and saves
+//! the changed ones through the trait `Entry` at each *checkpoint* of the view. `key_layout` builds the keys and values
+//! on disk.
 
 use std::ops::Range;
 
