@@ -148,6 +148,9 @@ impl Size {
 }
 
 /// Entries by key.
+///
+/// Without a `table`, the state exists only in memory, and is neither saved nor evicted. An `Arena` is a list of byte
+/// strings in one buffer.
 pub(crate) struct Cache<E> {
     slots: IndexMap<Box<[u8]>, Slot<E>, DefaultHashBuilder>,
     table: Option<KvTable>,
@@ -216,6 +219,9 @@ impl<E: Entry> Cache<E> {
     }
 
     /// Changes the entry of a key.
+    ///
+    /// It also keeps `size` current. `dirty_bytes` estimates what the next checkpoint will write. An entry that becomes
+    /// empty stays until then, because its key must be deleted from the table.
     pub fn update<R>(&mut self, key: &[u8], change: impl FnOnce(&mut E) -> R) -> Result<R, StateError> {
         let stored = self.table.is_some();
         let (index, slot) = self.slot(key)?;

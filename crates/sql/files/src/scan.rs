@@ -3,6 +3,12 @@
 //! Several threads take the files one after another, decode them, and convert the values to the types of the columns.
 //! The conditions of the query skip whole files by the values in their paths, such as `year=2026`, and row groups of
 //! Parquet by their minimum and maximum.
+//!
+//! `Files` (in `table.rs`) describes one call: its `files` and its `columns`. `inside` has the indexes of the columns
+//! that are stored in the files, and `of_paths` the values of those that come from the paths, one for each file. The
+//! columns are either `declared` by the call, or were guessed from a *sample* of the files, which has chosen their
+//! `sampled_types`. A `Budget` is the memory that the threads share for decoding. `assign` reads texts with the checks
+//! of an `INSERT`.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

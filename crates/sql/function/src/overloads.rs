@@ -219,6 +219,8 @@ fn for_each_range(signature: &'static str) -> Vec<&'static str> {
     Subtype::ALL.map(specific).to_vec()
 }
 
+/// The overload whose conversions cost the least. A tie is an error, unless a string or a NULL among the arguments
+/// leaves the choice open.
 fn choose(name: &str, given: &[Type]) -> Result<&'static Overload> {
     let fitting = || OVERLOADS.get(name).into_iter().flatten().filter_map(|each| Some((each.cost(given)?, each)));
     let is_open = given.iter().any(|kind| matches!(kind, Type::Text | Type::Null));
@@ -239,6 +241,8 @@ fn choose(name: &str, given: &[Type]) -> Result<&'static Overload> {
 }
 
 /// Each argument has `rows` values, or one value for all rows.
+///
+/// The kernel is tried first. If it declines these values, the body runs for each row.
 fn evaluate(name: &str, given: &[Type], arguments: &[ArrayRef], rows: usize, zone: &str) -> Result<ArrayRef> {
     let overload = choose(name, given)?;
     let columns = arguments.iter().zip(given).zip(overload.each_parameter());

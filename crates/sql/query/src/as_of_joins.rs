@@ -138,6 +138,8 @@ impl Lookup {
         // A row without a time gets a partition without right rows.
         let partition = Vec::from_iter(numbered(KEY, self.keys.len()).chain([ident(TIME).is_null()]));
         let order = self.order(right_width);
+        // The right values are the columns, then `is_match`, then the flags of `unfit`. For each of them, `latest_in`
+        // takes the value of the last right row up to the current one. Without such a row, `is_match` is NULL.
         let calls = numbered(RIGHT, right_width + 1 + self.unfit.len()).enumerate().map(|(at, value)| {
             Ok(latest_in(value, ident(IS_RIGHT), &partition, &order)?.alias(format!("{MATCH}{at}")))
         });

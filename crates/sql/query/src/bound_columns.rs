@@ -9,6 +9,12 @@
 //! finds in that plan which of their columns it reads. A policy also needs `row_references`.
 //!
 //! When a bound query is planned, an input whose changes can affect it is read through a projection to the bound columns.
+//!
+//! This file extends `QueryContext` (in `context.rs`), the planner. Its field `input_columns` says which columns a
+//! query sees, and the planner passes each relation that it resolves to [`InputColumns::apply`]. `plan_for` with
+//! `Destination::OuterQuery` only resolves the names of a query, without the later passes. A *stored name* is `name` in
+//! the schema `public`, and otherwise `schema.name`. A `ColumnMatch` has, for each bound column, its position among the
+//! present ones, and its `check` fails if the query cannot keep its meaning.
 
 mod read_columns;
 mod row_references;
@@ -51,6 +57,7 @@ pub(crate) struct Recorder(Mutex<Vec<RecordedInput>>);
 struct RecordedInput {
     name: String,
     columns: Vec<PresentColumn>,
+    /// The empty table that the planner has got for this input. Its address identifies the input's scans in the plan.
     stand_in: Arc<dyn TableProvider>,
     /// Indexes into `columns`.
     read: BTreeSet<usize>,
@@ -80,6 +87,8 @@ impl QueryContext {
             recorder.plan(self, &passing_rows(PUBLIC, &relation, alias, condition.tree()))?;
         }
 
+        // `row_references` records where each condition refers to the row that the policy tests, so that its text can
+        // be rewritten after a change of a column.
         let row = recorder.0.lock().iter().find(|input| input.name == relation).map(|input| input.stand_in.schema());
         let row_references = row.and_then(|row| {
             let probe = RowProbe::new(self, alias, &row);

@@ -4,6 +4,11 @@
 //! [`QueryContext::plan_query`] returns a logical plan with PostgreSQL's types, [`QueryContext::optimize`] optimizes
 //! it, and [`QueryContext::physical`] makes it executable. A materialized view uses [`QueryContext::maintainable`]
 //! instead, which also refuses what cannot be maintained. `lib.rs` lists the stages.
+//!
+//! `Names` is the caller's resolver for relations and functions. A `StoredQuery` is the query of a definition, with a
+//! record of what its names meant when it was created. The `Destination` of a plan is a client, a materialized view, or
+//! an outer query that reads it as a view. A *watermark* is the time up to which a table assumes that all its records
+//! have arrived.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -159,6 +164,8 @@ impl QueryContext {
     pub fn plan_query(&self, mut query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
         rewrite::refuse_ignored(&mut query, &self.state, &*self.names)?;
         let plan = self.plan_for(Destination::Client, &query, parameters)?;
+        // DataFusion does not plan a WITH query that nothing reads, whereas PostgreSQL reports its errors. So a variant
+        // that reads them all is planned too, only for those errors.
         match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
             // Only errors of grouping and types count. An unread query may use what Daybook cannot run.
             Some(Err(error))
@@ -186,12 +193,19 @@ impl QueryContext {
         match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
             Err(error) if matches!(error.sqlstate, sqlstate::DUPLICATE_COLUMN | sqlstate::AMBIGUOUS_COLUMN) => {
+                // PostgreSQL allows repeated column names where DataFusion does not. So the query is planned again with
+                // unique names. If that fails too, the first error is reported.
                 plan(Naming::Repeated).or_else(|_| plan(Naming::Labeled)).map_err(|_| error)
             }
             planned => planned,
         }
     }
 
+    /// One attempt to plan `query`. After DataFusion's planner, the passes run in this order: those for time (`emit`,
+    /// and `clock` for a view's comparisons with `now()`), those that correct the meaning of subqueries and set
+    /// operations, `typing`, and those that need the final types. `shared_rows` encloses `join_subqueries`, which
+    /// copies parts of the plan: it marks the nodes whose copies must return the same rows, and afterwards removes the
+    /// marks of nodes that got no copy.
     fn plan_named(
         &self,
         query: &Query,
@@ -337,6 +351,7 @@ impl QueryContext {
         Ok(emit::finality(&plan, &*self.names))
     }
 
+    /// The types of the parameters whose values the resolver already has.
     fn bound_types(&self) -> Vec<Option<FieldRef>> {
         self.names.parameters().iter().map(|(field, _)| Some(Arc::clone(field))).collect()
     }

@@ -66,6 +66,9 @@ const SPLIT_TERMS_MAX: usize = 100;
 type Joiner<'a> = &'a mut dyn FnMut(&LogicalPlan, &LogicalPlan, &Subquery) -> Result<Option<(LogicalPlan, Expr)>>;
 
 /// Joins the correlated subqueries of `plan` to their outer rows.
+///
+/// `joined` counts the subqueries that have been joined, and gives their relations unique names. At the end,
+/// `order_ties` makes all copies of a `LIMIT` in a subquery keep the same rows.
 pub(crate) fn join_subqueries(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut joined = 0;
     let plan = transform_plan(plan, &mut join_conditions::as_filters)?.data;
@@ -120,6 +123,9 @@ fn simplify_tests(plan: LogicalPlan, joined: &mut usize) -> Result<Transformed<L
 }
 
 /// Rewrites the subqueries of EXISTS, IN, ANY and ALL so that only a filter on their result refers to the outer row.
+///
+/// A subquery `is_simple` if it already has that form. Any other is computed for all outer values, and `is_current`
+/// then selects the rows for the present one.
 fn with_simple_tests(node: LogicalPlan, joined: &mut usize) -> Result<Transformed<LogicalPlan>> {
     let [input] = node.inputs()[..] else { return Ok(Transformed::no(node)) };
     let input = input.clone();
@@ -279,7 +285,8 @@ fn sorted_by_subqueries(sort: &Sort, projection: &Projection, joined: &mut usize
     Ok(Some(sorted.project(projection.schema.columns().into_iter().map(Expr::Column))?.build()?))
 }
 
-/// How to treat a subquery that DataFusion can convert to a join itself, in projections and conditions.
+/// What to do with a *plain* scalar subquery, an aggregate that is correlated only by equality. DataFusion converts it
+/// itself in a projection or a filter, but not in an aggregate, a window or `DISTINCT ON`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plain {
     Leave,
@@ -299,6 +306,9 @@ fn join(
     let (columns, further) = references(plan, input);
     let is_plain = plain == Plain::Leave && further == 0 && is_plain(plan);
     let is_single = has_one_row(plan);
+    // `columns` are the references to `input`, and `further` counts those to queries further out. Nothing is joined
+    // here if the subquery is not correlated, if DataFusion converts it, or if it refers only to queries further out
+    // and can have several rows.
     if columns.len() + further == 0 || is_plain && is_single || columns.is_empty() && !is_single {
         return Ok(None);
     }
@@ -362,9 +372,12 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
     }
     let of_join = join.schema.columns().into_iter().map(Expr::Column);
     if is_simple(&subquery.subquery) && is_for_datafusion(join) {
-        // Its rule adds columns without updating the joins above, which then prune the wrong ones.
+        // DataFusion can convert this join. But its rule adds columns without updating the joins above, which then
+        // prune the wrong ones. The projection hides the added columns.
         return LogicalPlanBuilder::from(LogicalPlan::Join(join.clone())).project(of_join)?.build().map(Some);
     }
+    // Such a subquery, for example an `unnest`, can carry all columns of each left row along. Its result then needs no
+    // join back to the left side.
     if join.join_type == JoinType::Inner && is_row_by_row(&subquery.subquery) {
         let outer = Outer::new(&join.left, join.left.schema().columns(), number, Rows::Each)?;
         let rows = outer.renamed(outer.with(&subquery.subquery)?, join.right.schema())?;

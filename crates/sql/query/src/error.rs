@@ -20,6 +20,8 @@ use type_names::with_sql_types;
 const INTERNAL_PREFIX: &str = "daybook_";
 
 /// Converts an error of DataFusion or Arrow. A [`SqlError`] that is wrapped in it keeps its code.
+///
+/// `without_marks` removes the invisible suffixes with which the planner has made repeated names unique.
 pub fn to_sql_error(error: impl Into<DataFusionError>) -> SqlError {
     let error = from_datafusion(&error.into());
     SqlError { message: without_marks(&error.message), hint: error.hint.as_deref().map(without_marks), ..error }

@@ -7,6 +7,10 @@
 //! - In `WHERE` and `ON`, the operands of comparisons, `BETWEEN`, `IN` and `= ANY (ARRAY[…])`.
 //! - Within such an operand or an item of an ungrouped select list, the operands of arithmetic.
 //! - The `OFFSET` of the whole query.
+//!
+//! A *typed plan* has passed the stage that gives it PostgreSQL's types. Types that Arrow stores as strings are told
+//! apart by the metadata of their field: `PG_TYPE_KEY` names the type, and `COMPARISON_KEY` marks one that does not
+//! compare like text.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -78,6 +82,7 @@ pub fn compared_types(plan: &LogicalPlan) -> BTreeMap<usize, Option<SqlType>> {
         Ok(TreeNodeRecursion::Continue)
     });
 
+    // A parameter qualifies only if each of its uses is such a comparison, and all of them need the same cast.
     let only_type = |(index, found): (usize, Vec<Option<SqlType>>)| {
         let first = found.first().filter(|first| found.iter().all(|other| other == *first))?;
         (uses.get(&index) == Some(&found.len())).then(|| (index, first.clone()))
@@ -242,7 +247,8 @@ fn compared_pairs(part: &logical::Expr) -> Vec<(&logical::Expr, &logical::Expr)>
     }
 }
 
-/// The cast that a text needs for a comparison with `value`. `None` if a cast is not known to give the same result.
+/// The cast that a text needs for a comparison with `value`. `Some(None)` if it needs none, and `None` if no cast is
+/// known to give the same result as the constant.
 fn type_of_text(value: &logical::Expr, columns: &DFSchema) -> Option<Option<SqlType>> {
     let is_known = match value {
         logical::Expr::ScalarFunction(call) => TEXT_FUNCTIONS.contains(&call.name()),

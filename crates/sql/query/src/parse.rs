@@ -82,6 +82,8 @@ fn parse_whole<T: VisitMut>(text: &str, read: fn(&mut Parser<'_>) -> Result<T, P
     locking_clauses::replace_words(&mut tokens);
     let has_windows = time_windows::replace_words(&mut tokens);
 
+    // The dialect accepts `FOR SYSTEM_TIME` only in a text that has it, because that option also reserves aliases such
+    // as `at`.
     let dialect = Postgres(PostgreSqlDialect {}, HasSystemTime(as_of_join::has_system_time(&tokens)));
     let parser_of = |tokens| Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
     let counts = fetch_counts::take(&mut tokens).into_iter().map(|count| parser_of(count).parse_expr());

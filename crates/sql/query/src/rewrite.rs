@@ -60,7 +60,9 @@ pub(crate) use subqueries::{IN_RELATION, OPTIONAL};
 pub(crate) use unsupported_syntax::{aggregate_clause, refuse_ignored};
 pub(crate) use unused_with_queries::with_unread_queries;
 
-/// `may_repeat` allows a column to have the same name as one expanded from a wildcard whose columns are not known yet.
+/// Applies all rules to `query`. `may_repeat` is set in a later attempt to plan it, after DataFusion has refused a
+/// repeated name. A column may then have the same name as one of a wildcard whose columns are not known yet. A
+/// materialized view (`is_maintained`) needs other forms of the functions in `FROM`.
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {
     let _ = walk(query, &mut operator_chains::Balance);
     invalid::refuse(query)?;
@@ -208,6 +210,8 @@ impl Pass for Rewriter {
                 }
             }
             Expr::CompoundIdentifier(parts) => {
+                // In `jsonb_array_elements(…) AS item`, the column is named `item` here, but PostgreSQL also calls it
+                // `item.value`.
                 if let [table, column] = &mut parts[..]
                     && column.value.eq_ignore_ascii_case("value")
                     && self.elements.contains(&table.value.to_lowercase())

@@ -104,6 +104,9 @@ impl Pass for Taker<'_> {
 }
 
 impl Taker<'_> {
+    /// Visits the `WITH` queries one by one, so that each sees only the earlier ones, and then applies the locking
+    /// clauses of `query`. The `WITH` clause stays in `enclosing` until [`Self::leave`], so the walk does not visit it
+    /// again.
     fn enter(&mut self, query: &mut Query) -> Result<(), SqlError> {
         let mut with = query.with.take();
         let is_recursive = with.as_ref().is_some_and(|with| with.recursive);
@@ -204,6 +207,8 @@ impl Taker<'_> {
             let column = renamed.map_or_else(|| identifier(column), |renamed| renamed.name.clone());
             self.current().keys.push(Expr::CompoundIdentifier(vec![qualifier.clone(), column]));
         }
+        // Row policies can allow reading a row but not locking it. So the query reads an internal relation instead,
+        // which has only the rows that may be locked.
         if table.has_policies {
             let locked = format!("{LOCKED_PREFIX}{}", table.name);
             *name = ObjectName::from(vec![identifier(WRITTEN_SCHEMA), identifier(&locked)]);
@@ -213,6 +218,8 @@ impl Taker<'_> {
         Ok(true)
     }
 
+    /// Builds the keyed query for `query`, unless that is a subquery without locks. It must run by itself, so it gets
+    /// the `WITH` clauses of all enclosing queries.
     fn leave(&mut self, query: &mut Query) -> Result<(), SqlError> {
         let Enclosing { with, tables, keys } = self.enclosing.pop().unwrap_or_default();
         query.with = with;

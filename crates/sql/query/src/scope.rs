@@ -3,6 +3,11 @@
 //! A view is stored with its query as it was written. Its *scope* records what the names meant: the schema in which the
 //! search path found each, and later renames. For example, if `orders` was renamed to `sales`, applying the scope turns
 //! `FROM orders` into `FROM sales AS orders` before planning.
+//!
+//! A scope has the maps `relations` and `functions`, from a name without a schema to the schema in which it was found;
+//! `public` is omitted. `renamed` leads from an original *stored name* to the present schema and name. A stored name is
+//! `name` in `public` and otherwise `schema.name`, and that of a function ends in `()`. `folded` is an identifier in
+//! lower case, unless it is quoted.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -201,6 +206,8 @@ impl EachName<'_> {
             return None;
         }
 
+        // The parser has turned `late_rows(s.t)` and `row_versions(s.t)` into a name in a schema that has both the
+        // function and `s`. Only the part `s` can change.
         let Some((function, written)) = schema.as_deref().and_then(split_function_schema) else {
             return (self.relation)(schema.as_deref(), &name);
         };
@@ -275,6 +282,7 @@ impl Qualifiers<'_> {
             return false;
         };
 
+        // In `a.b.c`, `a` can also be a relation, whose column `b` has a field `c`.
         let is_relation = schema != name && self.changed.contains_key(&schema);
         !is_relation && self.scope.renamed.get(&stored_name(Some(&schema), &name)) == Some(current)
     }

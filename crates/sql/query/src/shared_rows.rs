@@ -31,7 +31,9 @@ use crate::walk::plan::{columns, has_node, transform_plan, visit_plan_expression
 /// Marks each node that has a choice, even if it has no copy yet, because turning subqueries into joins copies nodes
 /// later, with their marks. [`unmark_single`] then removes the marks that were not needed.
 pub(crate) fn mark(plan: LogicalPlan, destination: Destination) -> Result<LogicalPlan> {
-    // For each node, children before parents, its index in `kinds`.
+    // The first walk finds the copies. Two nodes are copies if they make the same choice over the same mentions of
+    // tables. `kinds` has one entry for each set of copies, and `ids` has the index of that entry for each node, in the
+    // order of the walk. The second walk has the same order, and inserts the marks.
     let mut kinds = Vec::new();
     let mut ids = Vec::new();
     let plan = transform_plan(plan, &mut |node| {
@@ -128,8 +130,9 @@ pub(crate) fn check_repeatable(plan: &LogicalPlan) -> Result<()> {
     checked.map(drop)
 }
 
-/// Returns `node` if its result can depend on chance or on the order of its input. The computation of a limit's result columns
-/// is omitted. These differ between copies, because some also return their sort keys. The same holds for `DISTINCT ON`.
+/// If the result of `node` can depend on chance or on the order of its input, returns the part that makes this
+/// *choice*. For a limit and for `DISTINCT ON`, that part omits the computation of the result columns. These can differ
+/// between copies, because some copies also return their sort keys.
 fn choice(node: &LogicalPlan, destination: Destination) -> Result<Option<LogicalPlan>> {
     Ok(match node {
         LogicalPlan::Limit(limit) => {

@@ -191,6 +191,10 @@ fn sort(input: LogicalPlan, keys: Vec<SortExpr>, original: &LogicalPlan) -> Resu
 }
 
 /// If the rows of `plan` are sorted, returns it with the sort keys as additional last columns, and the order by those.
+///
+/// It first finds the order in or below `plan`, and then rebuilds `plan` so that it passes the keys on. `follow_sort`
+/// recognizes a sort after which PostgreSQL expands the set-returning functions of the select list. The positions of
+/// their elements then become further keys.
 fn with_keys(plan: &LogicalPlan, elements: Elements) -> Result<Option<(LogicalPlan, Vec<SortExpr>)>> {
     let (input, keys) = match plan {
         LogicalPlan::Sort(sort) if elements::follow_sort(sort) => {
@@ -271,7 +275,8 @@ fn lateral_keys(plan: &LogicalPlan, join: &Join, elements: Elements) -> Result<O
     if of_left.is_empty() && (of_right.is_empty() || is_implicit) {
         return Ok(None);
     }
-    // Row numbers keep conditions from reaching a scan, so other unsorted rows get none.
+    // If two left rows tie, their right rows would be mixed, so `without_ties` numbers the left rows. But row numbers
+    // keep conditions from reaching a scan, so unsorted left rows get them only if `elements` requires it.
     let is_numbered = !of_right.is_empty() && (!of_left.is_empty() || elements >= Elements::Numbered);
     let (left, of_left) = if is_numbered { without_ties(left, of_left, elements)? } else { (left, of_left) };
     let keys = [of_left, of_right].concat();

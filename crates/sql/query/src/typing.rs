@@ -187,6 +187,8 @@ impl Typing {
         }
     }
 
+    /// DataFusion's planner has seen the table with substitute types, such as a decimal for `numeric`. This restores
+    /// the `original` table.
     fn scan(&mut self, scan: TableScan) -> Result<LogicalPlan> {
         match original(&*scan.source).or_else(|| self.work_table(&scan.source)) {
             Some(source) => LogicalPlanBuilder::scan(scan.table_name, source, scan.projection)?.build(),
@@ -287,6 +289,11 @@ impl Typing {
     }
 
     /// The operands and subqueries of `part` already have their final types.
+    ///
+    /// Each module handles one family of types, and leaves other expressions unchanged. `captured_operation` is for
+    /// ranges, `hstore`, network addresses and vectors, `padded_char` for `char(n)`, `compared_text` for enums and
+    /// similar texts, and `expressions` for numbers and calls. `lists::hidden` protects an `IN` list from a wrong
+    /// optimization.
     fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
         let mut part = varchar::resolve(part, schema)?;
         if collation::is_clause(&part) {

@@ -55,6 +55,8 @@ pub(crate) fn definition_of(call: &Function, names: &dyn Names) -> Result<Option
     }
 }
 
+/// The pass over one query. `names` looks up definitions, and checks the right to call them. `depth` and `parts` count
+/// towards [`DEPTH_MAX`] and [`PARTS_MAX`]. `folds` and `scripts` become the [`Called`] of the query.
 struct Expansion<'a> {
     context: &'a QueryContext,
     names: Arc<dyn Names>,
@@ -116,7 +118,8 @@ impl<'a> Expansion<'a> {
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
 
-        // The right to call a function includes what it calls.
+        // The right to call a function includes what it calls. So the body gets the resolver that the query of a view
+        // would get, which does not require the caller's own rights.
         let inside = self.names.inside_view().unwrap_or_else(|| Arc::clone(&self.names));
         let outside = std::mem::replace(&mut self.names, inside);
         self.depth += 1;
@@ -149,6 +152,9 @@ impl<'a> Expansion<'a> {
         cast(value, &function.returns)
     }
 
+    /// Returns the body `select` with `arguments` in the place of its parameters. The calls in the body are expanded
+    /// first, so that the arguments, which are already expanded, are not visited again. An argument that is used twice
+    /// is copied, which `check_copied` refuses if it has random values.
     fn inline(
         &mut self,
         function: &CreateFunction,

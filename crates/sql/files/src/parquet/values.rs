@@ -3,6 +3,12 @@
 //!
 //! Values that Arrow cannot convert exactly are printed, and `assign` then reads that text with the checks of an
 //! `INSERT`.
+//!
+//! This file extends `ParquetFile` (in `parquet.rs`), an open file. `metadata` is its footer, `fields` are its columns
+//! as Arrow fields, and `groups()` are its row groups. A `Column` is the SQL column that gets the values: `pg_type`
+//! names a type that Arrow does not have, such as `jsonb`, and `modifier` is a limit such as the length of a `varchar`.
+//! `cells_of` prepares an array for printing in PostgreSQL's format. `zone` is the time zone for times without an
+//! offset.
 
 use std::sync::Arc;
 

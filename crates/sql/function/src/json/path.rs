@@ -26,6 +26,8 @@ const WORK_MAX: usize = 1 << 26;
 const STEP_WORK: usize = 8;
 const NUMBER_DIGITS_MAX: usize = 1000;
 
+/// Each entry has a signature, and the code for one row. `row.text(0)` is the first argument, and `row.flag(3)` is
+/// `silent`.
 pub(super) const TABLE: FunctionTable = &[
     ("jsonb_path_exists(target jsonb, path text, vars jsonb = {}, silent bool = false) bool", |row| {
         Ok(run(row, &mut |scope, value| scope.exists(value))?.into())
@@ -96,6 +98,8 @@ fn query(row: &Row<'_>) -> Answer<Vec<String>> {
     Ok(texts)
 }
 
+/// The context of an evaluation. `root` is `$`, `current` is `@`, and `last` is the last index of the array in whose
+/// subscript it is used. `work` counts towards [`WORK_MAX`].
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     root: &'a Json<'a>,
@@ -292,6 +296,8 @@ impl Scope<'_> {
         if let Err(Stop::Mismatch(..)) = result { Ok(None) } else { result }
     }
 
+    /// AND or OR in three-valued logic. `decisive` is the value of one operand that decides the result: false for AND,
+    /// and true for OR.
     fn either(self, left: &Condition, right: &Condition, decisive: bool) -> Flow<Option<bool>> {
         let left = self.holds(left)?;
         if left == Some(decisive) {

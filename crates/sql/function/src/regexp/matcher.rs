@@ -4,6 +4,11 @@
 //!
 //! The `regex` crate prefers the first alternative instead. It decides whether and where a match starts, and finds the
 //! whole match if the two rules agree. Otherwise, the matcher computes the set of positions at which each part can end.
+//!
+//! `Node` (in `syntax.rs`) is the parsed pattern. An `Atom` is one set of characters or a condition such as `^`, and
+//! `across` moves a position over it. `Either` is an alternation, `Group` a capturing group, `Look` a lookahead or
+//! lookbehind, and `Reference` a back reference. `Repeat` has no preference (`is_greedy` is `None`) for a fixed count.
+//! A part can be matched `Toward` the end or the start of the text.
 
 use std::collections::BTreeSet;
 
@@ -189,6 +194,8 @@ impl Matcher<'_> {
         Ok(())
     }
 
+    /// The match that begins at `start`. It tries the possible ends in the preferred order, because a back reference
+    /// can rule one out.
     fn at(&mut self, start: usize) -> Result<Option<Groups>> {
         let root = &self.pattern.root;
         for end in preferred(self.reach(root, [start].into(), Toward::End)?, root.is_greedy()) {
@@ -343,6 +350,8 @@ impl Matcher<'_> {
         node.children().iter().for_each(|child| self.clear(child));
     }
 
+    /// [`Self::divide`] for a sequence. It splits off the first items, tries each position at which they can end and
+    /// the rest can begin, and continues with the rest. `plain` counts the leading items without groups.
     fn divide_all(&mut self, items: &[Node], start: usize, end: usize) -> Result<bool> {
         let Some(plain) = items.iter().position(Node::captures) else { return Ok(true) };
         // Consecutive parts without groups take their text together if they have the same preference.
@@ -373,6 +382,8 @@ impl Matcher<'_> {
             self.clear(item);
             return Ok(min == 0 && !matches!(item, Node::Reference(group) if self.groups[*group].is_none()));
         }
+        // `viable` has the positions from which repetitions can reach the end. `pending` is the stack of a depth-first
+        // search. Each entry has the number of repetitions so far, and the start and the end of the last one.
         let viable = self.repeat(item, (0, None), [end].into(), Toward::Start)?;
         let mut pending = vec![(0, start, start)];
         while let Some((count, from, to)) = pending.pop() {

@@ -66,6 +66,7 @@ fn escaped(character: char) -> String {
 }
 
 impl<'a> Syntax<'a> {
+    /// As in PostgreSQL, the prefix `***=` makes the rest a literal text, and `(?flags)` at the start adds options.
     pub fn parse(pattern: &'a str, flags: &str) -> Result<(Node, Self)> {
         let mut own = Self { rest: pattern, ..Self::default() };
         own.options(flags)?;
@@ -350,6 +351,8 @@ pub(super) fn of_similar((pattern, escape): (&str, &str)) -> Result<String> {
     let mut out = "^(?:".to_owned();
     let mut brackets = 0;
     let mut characters = pattern.chars();
+    // The part before the first quote must match as little as possible, and the group as much as possible. `{1,1}?` and
+    // `{1,1}` set these preferences without repeating anything.
     let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
     while let Some(character) = characters.next() {
         match character {

@@ -97,6 +97,8 @@ impl<'a> Provider<'a> {
         self.topic_rows(function, topic).ok().map(|rows| field_names(&*rows))
     }
 
+    /// Resolves a name in `FROM`. For `late_rows(s.t)` and `row_versions(s.t)`, `schema` has both the internal schema
+    /// of the function and the written one. `Lookups::count` fails if nested views have read too many relations.
     fn relation(&self, schema: Option<&str>, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
         let (function, schema) = schema.and_then(split_function_schema).unwrap_or(("", schema));
 
@@ -135,6 +137,9 @@ impl<'a> Provider<'a> {
         self.context.input_columns.apply(&**self.context.names(), &stored_name(schema, name), rows)
     }
 
+    /// The rows of a resolved name. `Named::Filtered` is a relation with row policies: `filter.query()` applies their
+    /// conditions to `filter.rows`. A view and a policy get a resolver of their own, because they may read relations
+    /// that the user may not.
     fn rows_of(&self, schema: Option<&str>, name: &str, named: Named) -> Result<Arc<dyn TableProvider>, SqlError> {
         match named {
             Named::Table(table) => self.in_session_zone(name, table),
@@ -322,6 +327,7 @@ impl ContextProvider for Provider<'_> {
             let args = self.simplified(args)?;
             let series =
                 provider_as_source(function.create_table_provider_with_args(TableFunctionArgs::new(&args, state))?);
+            // In PostgreSQL, a series between `integer` bounds has that type. DataFusion's is always a `bigint`.
             let is_integer = |bound: &Expr| matches!(bound, Expr::Literal(ScalarValue::Int64(Some(bound)), _) if i32::try_from(*bound).is_ok());
             if name != "generate_series" || !args.iter().all(is_integer) {
                 return Ok(series);

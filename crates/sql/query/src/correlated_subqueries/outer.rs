@@ -75,6 +75,9 @@ impl Rows {
 }
 
 impl Outer {
+    /// Builds the relation with the values that `columns` have in `input`. Unless `rows` is `Each`, the plan reads
+    /// `input` a second time, so `check_repeatable` refuses one with random values. `size::check` refuses a plan that
+    /// is too large to copy.
     pub fn new(input: &LogicalPlan, columns: Vec<Column>, number: usize, rows: Rows) -> Result<Self> {
         size::check(input)?;
         let name = format!("daybook_outer{number}");
@@ -135,6 +138,8 @@ impl Outer {
         self.count_references(plan, &[]) > 0
     }
 
+    /// How often `plan` refers to these outer columns. `before` has the relations that precede `plan` in its `FROM`
+    /// clause. A reference to a column of those belongs to them, and is not counted.
     fn count_references(&self, plan: &LogicalPlan, before: &[&DFSchema]) -> usize {
         free_columns(plan, before).iter().filter(|column| self.columns.contains(column)).count()
     }
@@ -327,6 +332,8 @@ impl Outer {
         self.renamed(rows.build()?, input.schema())
     }
 
+    /// [`Self::with`] for a join. The outer values are joined to as few sides as possible. A right join is first turned
+    /// into a left one, so that the side whose rows are all kept has them.
     fn join(&self, join: &Join) -> Result<LogicalPlan> {
         let columns = || self.own().chain(join.schema.columns().into_iter().map(Expr::Column));
         if join.join_type == JoinType::Right {
@@ -345,6 +352,8 @@ impl Outer {
         if of_right == 0 {
             return join_with(self.with(&join.left)?, (*join.right).clone(), condition)?.build();
         }
+        // The counts differ if a name in the right side fits both the left side and the outer query. The rewrite would
+        // replace both kinds of references.
         if of_right < self.count_references(&join.right, &[]) {
             return not_impl_err!(
                 "a LATERAL relation refers to a table with the same name as one in an outer query; give one of them another alias"

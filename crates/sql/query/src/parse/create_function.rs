@@ -91,6 +91,8 @@ impl CreateFunction {
         Self::parse_words(TokenCursor::new(text, &tokenize(text)?))
     }
 
+    /// Reads the whole statement. A `TokenCursor` consumes tokens: `accept` skips keywords if they come next, `expect`
+    /// fails unless they do, and `text_since` returns the text that was read from a byte on.
     pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         words.expect("CREATE")?;
         let or_replace = words.accept(&["OR", "REPLACE"]);
@@ -129,7 +131,8 @@ impl CreateFunction {
         &self.scope
     }
 
-    /// The scope that a client's statement has with the search path of its session.
+    /// The scope that a client's statement has with the search path of its session. It lists only the names that were
+    /// written without a schema, and were found outside `public`.
     pub fn scope_in(&self, path: &dyn SchemaSearch) -> Scope {
         match &self.body {
             Body::Scalar { select, .. } => select.scope_in(path),
@@ -142,6 +145,7 @@ impl CreateFunction {
         }
     }
 
+    /// The same function, whose body or `SFUNC` is resolved through `scope`.
     #[must_use]
     pub fn with_scope(mut self, scope: Scope) -> Self {
         match &mut self.body {

@@ -101,7 +101,8 @@ impl CreatePolicy {
         })
     }
 
-    /// The same policy, with conditions for the present columns. `self` must be as it was bound to `scope`.
+    /// The same policy, with its conditions rewritten after columns were renamed or otherwise changed. `self` must have
+    /// the text for which `scope` was recorded. `columns` returns the present columns of a relation.
     pub fn with_present_columns(mut self, scope: &Scope, columns: FindColumns<'_>) -> Result<Self, SqlError> {
         let relation = self.relation.stored();
         for (number, condition) in self.clauses.conditions_mut().enumerate() {
@@ -224,7 +225,9 @@ impl PolicyCondition {
         Ok(Self { text: text.to_owned(), tree: Box::new(tree) })
     }
 
-    /// The text calls the relation of the policy `written`.
+    /// The same condition with the present names of relations and functions. `written` is the name that its text has
+    /// for the relation of the policy, and `current` is the present one. The text keeps its layout, unless a qualifier
+    /// of a column has changed. It is then printed from the tree.
     fn with_current_names(&self, scope: &Scope, written: &str, current: &str) -> Result<Self, SqlError> {
         let mut query = build::select(Vec::new(), Vec::new(), Some(Expr::clone(&self.tree)));
         apply_scope(&mut query, scope);

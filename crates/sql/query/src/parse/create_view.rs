@@ -94,7 +94,8 @@ impl CreateView {
         self.with_parts(&parts)
     }
 
-    /// The view as it is shown: with the current names in its query, and so without a scope.
+    /// The view as it is shown: with the current names of relations and columns in its query, and so without a scope.
+    /// `columns` returns the present columns of a relation. `Scope::spelled` changes only the names in the text.
     pub fn spelled(&self, columns: FindColumns<'_>) -> Result<Self, SqlError> {
         let scope = self.select.scope();
         let query = scope.spelled(&scope.with_present_columns(&self.parts.query, None, columns)?);
@@ -118,6 +119,8 @@ impl CreateView {
         self.options.get("time_zone").map_or("UTC", String::as_str)
     }
 
+    /// Reads the whole statement. A column list and `security_barrier` have no support in the planner, so each becomes
+    /// a query around the SELECT. A `StoredQuery` is the text of a query with its scope.
     pub fn parse_words(mut words: TokenCursor<'_>) -> Result<Self, SqlError> {
         let first = words.byte();
         let text = words.text[first..words.remaining().last().map_or(first, |last| last.end)].to_owned();

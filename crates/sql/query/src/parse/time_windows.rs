@@ -101,6 +101,9 @@ fn mark_emit(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Replaces `factor` by a subquery if it calls one of [`WINDOWS`] or [`OF_TABLE`]. For example, `TUMBLE(orders, at,
+/// size)` becomes `SELECT *, tumble(at, size) AS window_start, tumble_end(at, size) AS window_end FROM orders WHERE at
+/// IS NOT NULL`.
 fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
     let (name, arguments, given_alias) = match &*factor {
         TableFactor::Table { name, args: Some(list), alias, with_ordinality: false, .. } => (name, &list.args, alias),
@@ -151,6 +154,9 @@ fn expand_function(factor: &mut TableFactor) -> Result<(), SqlError> {
 }
 
 /// The queries that add `window_start` and `window_end`. Each reads the one before it.
+///
+/// `t` stands for that input. The prefix `WINDOW_MARK` tells name resolution, which removes it, that the column
+/// replaces an input column of the same name. Returns `None` if the arguments do not fit the function.
 fn selects(name: &str, arguments: &[&Expr]) -> Option<Vec<String>> {
     let key_count = if name == "session" { arguments.len().checked_sub(2)? } else { 0 };
     let (keys, [time, lengths @ ..]) = arguments.split_at(key_count) else { return None };

@@ -46,7 +46,8 @@ type Rows = BoxStream<'static, Result<RecordBatch>>;
 /// The reading of the left input. It is a shared future, so any partition that waits for it continues that work.
 type Build = Shared<BoxFuture<'static, SharedResult<Built>>>;
 
-/// Wraps each join of a finished plan. `largest_scan` is a number of rows, or 0.
+/// Wraps each join of a finished plan. `largest_scan` is the number of rows of its largest scan, or 0 if that is
+/// unknown. It decides up to which range of integer keys a join uses an array instead of a hash table.
 pub(super) fn wrap(plan: Plan, largest_scan: usize) -> Result<Plan> {
     let wrapped = plan.transform_up(|node| {
         Ok(SpillingJoinExec::wrap(&node, largest_scan).map_or_else(|| Transformed::no(node), Transformed::yes))
@@ -128,6 +129,8 @@ impl Join {
 }
 
 impl Task {
+    /// Reads the left input. A `Piece` has as many of its rows as fit in the memory that `builders` partitions share,
+    /// and `is_last` if these are all. `InputExec` is a plan node that passes the rows to DataFusion's operator.
     async fn build(self) -> Result<Built> {
         let left = self.join.input(JoinSide::Left);
         let right = self.join.input(JoinSide::Right);

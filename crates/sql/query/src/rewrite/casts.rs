@@ -3,6 +3,11 @@
 //! For example, `1.7::int` must round, and a cast to text must use PostgreSQL's output format. Types that Arrow does
 //! not have, such as `uuid` or `regclass`, need a function that checks or looks up the value. Such casts become calls
 //! of our own functions.
+//!
+//! These are `daybook_text` for the output format, `daybook_round` for rounding, and `daybook_char`, which gives a
+//! padded text the type `char(n)`. `AS_VARCHAR` returns its text, and tells the later typing pass that it is a
+//! `varchar`. That matters in a comparison with a `char(n)`: trailing spaces of a `varchar` do not count there, but
+//! those of a `text` do.
 
 use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, Expr, Ident, Parens, Value,
@@ -68,7 +73,8 @@ fn refuse_byte_as_char(cast: &Expr) -> Result<(), SqlError> {
 }
 
 /// Gives the constants and parameters that `test` compares the type [`COMPARED_VARCHAR`], if they are cast to
-/// `varchar`. ORMs write `code = $1::varchar` for every string, and the typing pass must tell that from other casts.
+/// `varchar`. ORMs write `code = $1::varchar` for every string. Such an operand gets no call of `AS_VARCHAR`, so the
+/// typing pass recognizes it as a `varchar` by this type instead.
 pub(super) fn mark_compared_varchars(test: &mut Expr) {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
 
@@ -106,6 +112,7 @@ pub(super) fn of_call(expr: &mut Expr) -> Result<(), SqlError> {
     checked(expr)
 }
 
+/// Rewrites one cast. A cast to `oid`, which is an unsigned number of 32 bits, first converts its operand to that.
 fn rewrite(expr: &mut Expr) {
     let Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr: inner, data_type, .. } = expr else { return };
     // Parse directly as a double, without converting to decimal first.
@@ -261,6 +268,8 @@ fn length(data_type: &DataType) -> Option<u64> {
     }
 }
 
+/// Whether `expr` is a parameter or a constant that DataFusion casts as PostgreSQL does. A boolean and a number with a
+/// fraction or an exponent do not count, because they need our output format or rounding.
 fn is_literal(expr: &Expr) -> bool {
     match expr {
         Expr::Value(ValueWithSpan { value: Value::Boolean(_), .. }) => false,

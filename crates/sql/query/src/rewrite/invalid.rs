@@ -72,7 +72,7 @@ fn flow(checked: Result<(), SqlError>) -> ControlFlow<SqlError> {
 }
 
 fn check_query(query: &mut Query) -> Result<(), SqlError> {
-    // The caller takes the clauses out of a query whose rows it can lock.
+    // Where `FOR UPDATE` and `FOR SHARE` are allowed, they have been removed before planning (`row_locks.rs`).
     if !query.locks.is_empty() {
         return Err(crate::misplaced_lock());
     }
@@ -211,7 +211,8 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
     if !function.within_group.is_empty() && !list.clauses.is_empty() {
         return Err(SqlError::syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
     }
-    // The planner makes this check without the casts.
+    // With DISTINCT, each sort key must be an argument. DataFusion's planner ignores casts in that check, and so would
+    // accept `array_agg(DISTINCT x::text ORDER BY x)`.
     if list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
         && let ([FunctionArg::Unnamed(FunctionArgExpr::Expr(value)), ..], [FunctionArgumentClause::OrderBy(keys)]) =
             (&list.args[..], &list.clauses[..])

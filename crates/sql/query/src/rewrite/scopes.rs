@@ -32,7 +32,8 @@ use crate::bind::provider::Provider;
 use grouping_keys::TableColumns;
 use with_queries::WithQuery;
 
-/// Expects that every computed column has an alias. `is_retry` is set if the planner has reported an ambiguous name.
+/// Rewrites the names in `query`, in which every computed column must already have an alias. `provider` knows the
+/// columns of tables. `is_retry` is set if the planner has reported an ambiguous name in an earlier attempt.
 pub(crate) fn resolve_names(
     query: &mut Query,
     provider: &Provider<'_>,
@@ -162,6 +163,7 @@ impl Scope {
 }
 
 impl Resolver<'_> {
+    /// Resolves a query, and returns the names of its result columns. `define` makes its `WITH` queries visible.
     fn query(&mut self, query: &mut Query) -> Result<ColumnNames, SqlError> {
         let outer = self.with.len();
         if let Some(with) = &mut query.with {
@@ -176,6 +178,8 @@ impl Resolver<'_> {
         let names = if let SetExpr::Select(select) = &mut *query.body {
             let scope = self.select(select, order)?;
             let names = scope.output_names(&select.projection);
+            // Output columns that would hide an input column from a sort key get other names. An enclosing query then
+            // gives them their names back.
             if sort_keys::hide_aliases(select, order, &scope, self.is_retry) {
                 sort_keys::restore_names(query, names.as_deref().ok_or_else(unknown_columns)?)?;
             }
@@ -223,6 +227,10 @@ impl Resolver<'_> {
         }
     }
 
+    /// Resolves one `SELECT` with the keys of its `ORDER BY`, and returns the scope of its `FROM` clause, which
+    /// `tables` computes. A name on its own means an input column in `GROUP BY` if there is one, but a result column in
+    /// `ORDER BY` and `DISTINCT ON`. Afterwards, the select list gets its final columns and names, which the steps for
+    /// positions and sort keys need.
     fn select(&mut self, select: &mut Select, order: &mut [OrderByExpr]) -> Result<Scope, SqlError> {
         named_windows::inline(select, order)?;
         positions::flatten_groups(select);
@@ -265,6 +273,7 @@ impl Resolver<'_> {
             }
             Ok(())
         })?;
+        // Resolving can have replaced a column by an expression. An alias keeps the name that the item had before.
         for (item, (name, is_outer)) in select.projection.iter_mut().zip(items) {
             if let (SelectItem::UnnamedExpr(expr), Some(name)) = (&*item, name)
                 && (is_outer || column_name(expr).as_ref() != Some(&name))

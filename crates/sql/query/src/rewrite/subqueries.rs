@@ -92,6 +92,7 @@ pub(super) fn as_values(node: &mut impl VisitMut) {
     });
 }
 
+/// Converts one test with a subquery to a scalar subquery. `ALL` becomes `NOT` of `ANY` with the opposite test.
 fn as_value(expr: &mut Expr) {
     let is_all = matches!(expr, Expr::AllOp { .. });
     let (query, negated) = match expr {
@@ -125,6 +126,8 @@ fn as_value(expr: &mut Expr) {
 }
 
 /// A query for the OR of `test` over all rows. If its text cannot be parsed, the planner reports the original expression.
+///
+/// As for `IN` and `ANY`, the result is NULL if no row passes and the test is NULL for at least one.
 fn any_row(subquery: &Query, names: &str, test: &str) -> Option<Query> {
     let value = format!("CASE WHEN bool_or({test}) THEN true WHEN count({test}) < count(*) THEN NULL ELSE false END");
     parse_query(&format!("SELECT {value} FROM ({}) AS {IN_RELATION} ({names})", printed(subquery))).ok()

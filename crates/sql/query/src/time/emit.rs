@@ -118,6 +118,10 @@ fn is_mark(predicate: &Expr) -> bool {
 }
 
 /// Adds filters to `node` or below it, so that none of its rows changes. A condition on `now()` can still let one expire.
+///
+/// The search goes down from the result, and puts a filter above the first *candidate* that has a time column with a
+/// bound. A node `passes_rows` if it handles each row separately, so that final input gives final output. Any other
+/// node is checked after its inputs have got their filters.
 fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<LogicalPlan>> {
     let node = with_all_columns(node)?;
     let passes_rows = match &node {
@@ -127,7 +131,8 @@ fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<L
         _ => false,
     };
 
-    // The select list and HAVING can fail for an incomplete window. Other conditions belong to the join or ranking below them.
+    // The select list and HAVING can fail for an incomplete window, so the filter must be below them, and they are no
+    // candidates. Any other condition is one, because it can limit the times in the join or ranking below it.
     let is_candidate = match &node {
         LogicalPlan::Filter(filter) if !matches!(*filter.input, LogicalPlan::Aggregate(_)) => true,
         LogicalPlan::SubqueryAlias(_) => true,
@@ -194,6 +199,8 @@ fn final_condition(node: &LogicalPlan, rows: &Finality, names: &dyn Names) -> Op
     let bounds = Vec::from_iter(times.iter().filter_map(|(at, time)| Some((**at, time.watermark.as_ref()?))));
     let relative = bounds.iter().map(|(_, bound)| bound.shifted(bound.greatest_offset_us().saturating_neg()));
     let watermark = relative.reduce(|all, next| all.least(&next))?;
+    // A bound is the least value that can still change. So a time is final once the bound exceeds it by one
+    // microsecond.
     let ends = bounds.iter().map(|(at, bound)| (*at, 1_i64.saturating_sub(bound.greatest_offset_us())));
 
     let has_window = times.iter().any(|(_, time)| time.is_window);

@@ -10,6 +10,10 @@
 //!
 //! `EMIT ON WINDOW CLOSE`, the deletion of old state, sinks that append, and views of views all use these rules. A
 //! promise that is too strong would make a view delete state that it still needs.
+//!
+//! That value is the *bound* of the column, a `ColumnWatermark`: the least of the watermarks of some tables, each plus
+//! an offset. A `WatermarkKey` identifies the watermark of one table. An *event stream* is the ordered history of one
+//! entity.
 
 mod joins;
 mod nodes;

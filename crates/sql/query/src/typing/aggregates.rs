@@ -52,13 +52,18 @@ impl<'a> Calls<'a> {
         Self { schema, parts: Vec::new() }
     }
 
-    /// Adds what `call` needs, and returns its value in terms of the node's output.
+    /// Adds the calls that are needed to compute `call`, and returns its value in terms of their columns. `column` is
+    /// the name that the planner has given the call. `compared_text::of` recognizes a text with an order of its own,
+    /// such as an enum. `accurate` is our corrected version of one of DataFusion's aggregates, and `narrowed` makes a
+    /// small constant an `integer`.
     pub fn value(&mut self, call: Expr, column: &Column) -> Result<Expr> {
         let mut call = call.unalias_nested().data;
         let schema = self.schema;
         let is_window = matches!(call, Expr::WindowFunction(_));
         let nested = crate::correlated_subqueries::in_subqueries(&call);
         let is_local = call.any_column_refs() || nested.iter().any(|column| schema.has_column(column));
+        // An aggregate that reads only columns of an enclosing query belongs to that query in SQL. This is refused
+        // below.
         let is_outer = !is_local && (call.contains_outer() || !nested.is_empty());
         if let Expr::AggregateFunction(own) = &mut call
             && let Some(comparison) = own.params.args.first().and_then(|value| compared_text::of(value, schema))
@@ -202,6 +207,8 @@ impl<'a> Calls<'a> {
     }
 
     /// The sum of `smallint` or `integer` is a `bigint`, and that of `bigint` is exact.
+    ///
+    /// It stays an Arrow decimal if [`SUM_DIGITS`] more digits fit into one, and is otherwise a `NUMERIC`.
     fn sum(&mut self, call: &Expr, value: Expr, is_distinct: bool, column: &Column) -> Result<Expr> {
         let kind = match type_of(&value, self.schema) {
             kind @ (Int16 | Int32) => kind,

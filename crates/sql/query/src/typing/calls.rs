@@ -8,6 +8,11 @@
 //! their common type. A *key* has equal bytes for equal values, such as 1.0 and 1.00. `check_repeatable` refuses to
 //! copy an operand that is random or too large. Earlier stages have inserted the functions whose names begin with
 //! `daybook_`.
+//!
+//! The `Class` of a number is `Integer`, `Exact`, `Real` or `Double`, and PostgreSQL converts each implicitly to the
+//! later ones. `for_operator` is the type in which an operator takes its operands. `common` is the type that holds all
+//! their values; with `true`, it also keeps the scale of each. `digits` has the digits before and after the point.
+//! `numeric_call` calls our implementation for `NUMERIC`.
 
 use std::mem::take;
 

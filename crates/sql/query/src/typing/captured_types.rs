@@ -9,6 +9,12 @@
 //! The annotation is a `Comparison`, which `of` reads from an expression. It is `Typed` for the types above, and also
 //! describes enums, `citext` and others. `marked` gives a value the annotation, `plain` converts it to ordinary text,
 //! and `read_as` parses a text as a value of the type.
+//!
+//! This file extends `Typing` (in `typing.rs`), the pass that rebuilds a plan with PostgreSQL's types. It uses only its
+//! `time_zone`. A comparison is `Unordered` for a type that Daybook does not know, and which can only be tested for
+//! equality. `overloaded` returns a function that has a table of signatures, `parameter_types` chooses one of them for
+//! a call, and `bind` records that choice. `ComparedText` has the calls that turn a value into a `Key` for comparing,
+//! or into a `Sortable` form from which `OfSortable` recovers it.
 
 use std::iter::once;
 use std::mem::take;

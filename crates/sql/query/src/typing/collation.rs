@@ -15,6 +15,9 @@
 //! below its node.
 //!
 //! The pass runs on a typed plan. Invariant: each node keeps the names and the types of its columns.
+//!
+//! A `Locale` is the order of one collation, and `Locale::Bytes` needs no keys. `Columns` has the locale of each column
+//! of a node, and `Scopes::of` derives that of an expression. `is_maintained` is set for a materialized view.
 
 mod calls;
 mod derivation;
@@ -92,6 +95,7 @@ impl<'a> Pass<'a> {
         Ok(is_needed.then(|| Self { scopes: Scopes::default(), is_maintained, names, default }))
     }
 
+    /// Rewrites `plan` from its scans upwards, and returns it with the collations of its columns.
     fn plan(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, Columns)> {
         let (node, inputs) = self.inputs(plan)?;
         let input = Columns::by_name(Arc::new(merge_schema(&node.inputs())), &inputs);

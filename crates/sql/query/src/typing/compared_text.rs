@@ -177,6 +177,8 @@ pub(super) fn unify(column: &mut [Operand<'_>]) -> Result<()> {
     Ok(())
 }
 
+/// [`prepare`] for a call, one of whose arguments has the comparison `found`. A type `is_equal_as_text` if equal values
+/// always have equal bytes. A function `sees_padding` if it must get a `char(n)` with its trailing spaces.
 fn function(call: &mut ScalarFunction, found: Comparison, schema: &DFSchema) -> Result<Option<Comparison>> {
     let name = call.func.name();
     let values = &mut operands(&mut call.args, schema)[..];
@@ -218,6 +220,8 @@ fn aggregate(name: &str, arguments: &mut [Expr], schema: &DFSchema) {
     }
 }
 
+/// Replaces values that are compared with each other by their keys. If they have no common comparison, a `char(n)` or a
+/// `citext` is compared as plain text, and any other is refused.
 fn by_keys(values: &mut [Operand<'_>]) -> Result<()> {
     let Some(common) = common(values) else {
         // PostgreSQL converts only these two to text implicitly.

@@ -7,6 +7,11 @@
 //! `NUMERIC` is our encoding of `numeric` without a fixed scale, for which DataFusion's planner has used the decimal
 //! type `STAND_IN`. `unify` converts numbers to their common type. `comparable` prepares the operands of a comparison,
 //! and `key` gives equal values, such as 0 and -0, equal bytes.
+//!
+//! `convert` and `converted` cast a value by PostgreSQL's rules, which is needed where `needs_own_cast` says that
+//! Arrow's differ. `element` is the type itself, or that of the items of an array. `for_operator` is the type in which
+//! an operator takes its numbers, and `Class::Exact` covers decimals and `NUMERIC`. `read_texts` converts text
+//! parameters that are compared with numbers or uuids.
 
 use std::iter::once;
 use std::mem::take;

@@ -3,6 +3,10 @@
 //! DataFusion groups by bytes, but equal values can have different bytes, as the `numeric` values 1.0 and 1.00 do. So
 //! such a value is replaced by a *key* that is the same for both, and an added aggregate recovers a value for the
 //! result. It chooses the smallest encoding in the group, so that the result does not depend on the order of the rows.
+//!
+//! `needs_key` says whether a type needs this, and the recovered value is called the *representative*. `Calls` (in
+//! `aggregates.rs`) collects the calls of one node in `parts`. Its method `value` adds those for one call of the query,
+//! and returns the expression for its result, which a projection above the node computes.
 
 use std::collections::HashSet;
 use std::mem::take;
@@ -24,6 +28,8 @@ use super::{compared_text, json};
 use crate::walk::plan::{columns, on_expr, transform_expr};
 use crate::workarounds::dependencies::is_extra_key;
 
+/// Rebuilds `node` with keys and typed calls. A projection then restores its columns if they have changed. `keyed` has
+/// the position and the original value of each group that was replaced by its key.
 pub(super) fn aggregate(mut node: Aggregate) -> Result<LogicalPlan> {
     let mut names = node.schema.columns();
     // A key can be written twice, but has only one column.

@@ -7,6 +7,12 @@
 //! These are methods of the typing pass (`typing.rs`). `is_strict` says whether it refuses what PostgreSQL rejects. A
 //! value is *open* if it is a string constant, NULL or a parameter, which takes the type of the other branches. `uuid`,
 //! JSON and specially compared text, such as an enum, are all Arrow strings, so each has a step of its own.
+//!
+//! `Typing` is the state of that pass. Its methods `plan`, `input` and `expr` type a node or an expression, and
+//! `recursive` has the columns of the enclosing recursive queries, for the scans of their work tables. `read_alike`
+//! gives all values a type such as a range or `inet`, if one has it. `unify` converts numbers to their common type. The
+//! `class` of a number is integer, exact, real or double, in that order. `NUMERIC` is our encoding of `numeric` without
+//! a fixed scale.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -46,6 +52,8 @@ impl Typing {
             });
             let mut column = Vec::new();
             for (row, input) in values.iter_mut().zip(&*inputs) {
+                // An open value has become a text column of its branch. The value itself is used instead, so that it
+                // can take the type of the other branches.
                 if !is_text
                     && let LogicalPlan::Projection(own) = &**input
                     && let Expr::Alias(alias) = &own.expr[at]
@@ -124,6 +132,7 @@ impl Typing {
         for (at, (start, next)) in first.schema().fields().iter().zip(step.schema().fields()).enumerate() {
             let start = element(start.data_type());
             let next = element(next.data_type());
+            // The recursive term is converted to the types of the first one. That must not lose a part of a value.
             if class(start).is_some() && class(next) > class(start)
                 || checks_width
                     && start.is_integer()
@@ -139,6 +148,8 @@ impl Typing {
                 );
                 return Err(failure(sqlstate::DATATYPE_MISMATCH, message));
             }
+            // DataFusion removes the duplicates of a recursive `UNION` by their bytes. This check and the next two
+            // refuse the types whose equal values can have different bytes.
             if query.is_distinct && class(start) == Some(Class::Exact) && (start != next || *next == NUMERIC) {
                 return Err(failure(
                     sqlstate::FEATURE_NOT_SUPPORTED,

@@ -4,6 +4,14 @@
 //! `total(x ORDER BY k)` becomes `result(total(input(x) ORDER BY k, input(x)))`, where `input` and `result` convert to
 //! and from the form in which the fold gets its values. The last sort key gives rows with equal `k` the same order in
 //! every query and view. With `OVER`, the keys are those of the window, and each row gets the state after it.
+//!
+//! This file extends `Expansion` (in `user_functions.rs`), the pass that replaces the calls of user-defined functions
+//! in one query by their bodies. `replace_call` does that for one call. `names` looks up relations and functions, and
+//! `context` plans queries. The pass collects the compiled aggregates in `folds`, the called JavaScript functions in
+//! `scripts`, and the text of each expanded body in `bodies`.
+//!
+//! A `Fold` is the compiled aggregate, and `fold.0` is its `FoldPlan`. Its state and its inputs are texts. So one
+//! implementation serves all types, and a materialized view can store them.
 
 use std::sync::Arc;
 
@@ -30,13 +38,18 @@ use crate::{Named, Names, QueryContext, SqlError, parse_query, to_sql_error};
 type Stage = (SchemaRef, Vec<Arc<dyn PhysicalExpr>>);
 
 /// Resolves every name to a table with the text columns `c0`, `c1` and so on.
+///
+/// With this resolver, the body of a function can be planned without its caller: each column stands for one argument.
+/// It has no event topics (`events`), and no names to suggest in an error (`known`). It passes `scripts` on, because
+/// the expanded body can still call these JavaScript functions.
 #[derive(Debug)]
 pub(super) struct TextColumns {
     schema: SchemaRef,
     scripts: Vec<ScriptFunction>,
 }
 
-/// The value of the call as text.
+/// Rewrites the call `given` as the opening of this file shows. The result is a text, which the caller casts to the
+/// type of the state.
 pub(super) fn call_of(fold: &Fold, given: &Function, arguments: Vec<Expr>) -> Result<Expr, SqlError> {
     let texts = arguments.into_iter().map(|argument| cast(argument, &DataType::Text));
     let input = call(FOLD_INPUT, texts.collect::<Result<_, _>>()?);
@@ -109,6 +122,7 @@ impl Expansion<'_> {
         let values: Vec<_> = types.enumerate().map(|(at, data_type)| format!("CAST(c{at} AS {data_type})")).collect();
         let next = expression(&format!("SELECT {}({})", quote_identifier(step), values.join(", ")))?;
         let mut next = cast(cast(next, &function.returns)?, &DataType::Text)?;
+        // Expanding the step appends the body of each function that it calls. Together they become the `definition`.
         self.bodies = vec![signature(function), initial_value.map_or_else(String::new, |value| format!("={value}"))];
         visit_own_expressions(&mut next, &mut |part| self.replace_call(part))?;
 
@@ -157,6 +171,8 @@ impl TextColumns {
         expansion.context.with_names(Arc::new(names)).plan_query(query, &[])
     }
 
+    /// Compiles the projections of `plan`, innermost first. There can be several, because the optimizer computes common
+    /// subexpressions in a projection of their own. Any other node means that the body is not a plain expression.
     fn stages(&self, plan: &LogicalPlan, context: &QueryContext) -> Result<Vec<Stage>, SqlError> {
         let (mut stages, expressions): (_, Result<Vec<_>, _>) = match plan {
             LogicalPlan::TableScan(scan) => (

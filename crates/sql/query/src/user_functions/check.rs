@@ -1,6 +1,12 @@
 //! Checks a function before `CREATE FUNCTION` or `CREATE AGGREGATE` stores it. Its body is planned once, so that a
 //! mistake is reported now and not at the first call. Its name must not be that of a built-in function, and a
 //! replacement must keep the types of the earlier definition.
+//!
+//! This file extends `CreateFunction` (in `parse/create_function.rs`), the parsed statement. Its `body` is one SQL
+//! expression (`Scalar`), JavaScript (`Script`) or an aggregate, and `rows()` says whether a call returns one value, a
+//! set or a table. `Expansion` is the pass that replaces calls by bodies: `inline` expands a SQL body, and `plan_fold`
+//! compiles an aggregate. `TextColumns` is an imaginary table with the text columns `c0`, `c1` and so on, which stand
+//! for the arguments.
 
 use std::sync::Arc;
 
@@ -19,7 +25,8 @@ use crate::{QueryContext, SqlError};
 const PROBED_ARGUMENTS_MAX: usize = 4;
 
 impl CreateFunction {
-    /// Plans the body. The names of `context` see the functions that it calls. `replaced` is the earlier definition.
+    /// Fails if the function could not be called. `context` must resolve the functions that its body calls. `replaced`
+    /// is the earlier definition, whose name has already been checked.
     pub fn check(&self, replaced: Option<&Self>, context: &QueryContext) -> Result<(), SqlError> {
         match replaced {
             Some(replaced) => self.check_same_types(replaced, context)?,
@@ -39,12 +46,15 @@ impl CreateFunction {
                 return script_function(self, body).check();
             }
             Body::Aggregate { step, initial_value, .. } => {
+                // `false` compiles the form without `OVER`. What remains to check is that the initial value has the
+                // type of the state.
                 expansion.plan_fold(self, step, initial_value.as_deref(), false)?;
                 Expr::value(initial_value.clone().map_or(Value::Null, Value::SingleQuotedString))
             }
         };
 
         let plan = columns.plan(cast(value, &self.returns)?, &expansion)?;
+        // An aggregate, a window or a set-returning function in the body would add another kind of node.
         if has_node(&plan, |node| !matches!(node, LogicalPlan::Projection(_) | LogicalPlan::TableScan(_))) {
             return Err(not_an_expression());
         }

@@ -3,6 +3,12 @@
 //!
 //! `twice(n)` becomes `CAST(javascript_…(CAST(CAST(n AS int) AS text)) AS int)`. A function that returns rows computes a JSON
 //! array of their texts, and its call in `FROM` becomes a lateral subquery over the elements of that array.
+//!
+//! This file extends `Expansion` (in `user_functions.rs`), the pass that replaces the calls of user-defined functions
+//! in one query. `names` looks up their definitions. `scripts` collects the JavaScript functions that the query calls,
+//! so that the planner can later resolve their generated names (`call_name`). `bodies` collects what has been expanded;
+//! it identifies an aggregate whose step calls these functions. `Rows` says whether a function returns one value, a
+//! `SETOF` or a `TABLE`.
 
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, DataType, Expr, Function, FunctionArg, FunctionArguments, Ident, ObjectName, Query, SetExpr,
@@ -68,6 +74,7 @@ impl Expansion<'_> {
         Ok(())
     }
 
+    /// Returns the call of the sandbox, whose arguments and result are texts, and records that the query needs it.
     fn script_call(
         &mut self,
         function: &CreateFunction,
@@ -86,6 +93,8 @@ impl Expansion<'_> {
     }
 }
 
+/// The DataFusion function that runs `body`. Each `ValueKind` tells the sandbox how to convert between a text and a
+/// JavaScript value.
 pub(super) fn script_function(function: &CreateFunction, body: &ScriptBody) -> ScriptFunction {
     let described = |parameter: &Parameter| (parameter.name.clone(), kind_of(&parameter.data_type));
     let output = match &body.rows {

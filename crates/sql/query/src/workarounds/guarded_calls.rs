@@ -100,6 +100,9 @@ pub fn with_guards(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 }
 
 /// The value of `expr` matters only in rows for which all of `outer` are true.
+///
+/// Returns `expr` with a `CASE` around the first argument of each call that can fail. The guards of a call are `outer`,
+/// and the conditions that each enclosing `AND`, `OR` or `FILTER` adds.
 fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Expr>> {
     let can_fail = |expr: &Expr| needs_guard(expr, schema);
     if !can_fail(&expr) {

@@ -84,6 +84,8 @@ pub(super) fn parse(text: &str) -> Answer<Path> {
     }
 }
 
+/// A recursive descent parser. A method returns `None` for an error, which is a syntax error unless `unsupported` is
+/// set.
 struct Parser<'a> {
     rest: &'a str,
     parts: usize,
@@ -244,6 +246,8 @@ impl Parser<'_> {
     fn regex(&mut self) -> Option<Box<Pattern>> {
         let pattern = self.string()?;
         let flags = if self.accept("flag") { self.string()? } else { String::new() };
+        // XQuery's `s` lets `.` match a line break, and `m` lets `^` and `$` match at one. PostgreSQL has one letter
+        // for each of the four combinations.
         let lines = ["p", "s", "n", "w"][usize::from(flags.contains('s')) + 2 * usize::from(flags.contains('m'))];
         let own =
             format!("{}{}", if flags.contains('q') { "q" } else { lines }, if flags.contains('i') { "i" } else { "" });

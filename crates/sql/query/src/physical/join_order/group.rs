@@ -9,6 +9,10 @@
 //!
 //! A join whose condition can fail (`needs_guard`), as a division can, is not part of a group, so that this condition
 //! sees the same rows as in the written order.
+//!
+//! `Ordered` (in `join_order.rs`) is a plan whose joins have their final order, with an `estimate` of its rows.
+//! `Matches` estimates the rows of a join from those of its sides. `with_chosen_sides` can exchange the two sides of a
+//! join, so `Group::result` keeps the original order of the columns.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -129,7 +133,8 @@ impl Written {
         keys.chain(&self.filters).chain(self.restrictions.iter().flat_map(expressions)).flat_map(Expr::column_refs)
     }
 
-    /// The input that has each column. It is none for the other side of a restriction. `None` if names are repeated.
+    /// For each column, the bit of the input that has it. That is 0 for the right side of a restriction, whose columns
+    /// need no part. Returns `None` if two columns have the same name, because a condition could then mean either.
     fn owners(&self) -> Option<HashMap<Column, Inputs>> {
         let inputs = self.inputs.iter().enumerate().map(|(at, input)| (1 << at, input.schema()));
         let others = self.restrictions.iter().map(|join| (0, join.right.schema()));
@@ -163,6 +168,8 @@ fn expressions(join: &Join) -> impl Iterator<Item = &Expr> {
 }
 
 impl Group {
+    /// Orders the joins within each input, and makes each input a part. Returns `None` if the group keeps its written
+    /// order: it has no choice, has too many inputs, or has a column whose input is not certain.
     fn new(written: Written, result: Vec<Column>, chooser: &mut dyn JoinChooser) -> Result<Option<Self>> {
         if !(3..=INPUTS_MAX).contains(&(written.inputs.len() + written.restrictions.len())) {
             return Ok(None);

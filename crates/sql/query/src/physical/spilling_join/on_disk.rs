@@ -3,6 +3,12 @@
 //! Both inputs are split into buckets by the hash of their keys, and the buckets are joined in pairs. A left bucket that is still too
 //! large is split again. That does not help if most of its rows have one key, or if the join has no keys. Then one side is read
 //! in pieces, and each piece is joined with the whole other side.
+//!
+//! This file extends two types of `spilling_join.rs`. `Join` wraps DataFusion's operator, `plan`, which is only a
+//! template: *copies* of it with other inputs compare the rows. If it `is_partitioned`, each partition has its own left
+//! input; otherwise all share one. A `Task` executes one `partition` of a `Join`, and `run` executes a copy. A `Piece`
+//! has as many of the next rows of a stream as fit in memory, which `readers` partitions share. It `is_last` if the
+//! stream has ended.
 
 use std::sync::Arc;
 
@@ -56,9 +62,11 @@ struct Pass {
 }
 
 impl Task {
-    /// Returns the rows of this partition.
+    /// Returns the joined rows of this partition. `left` is the left input, which has already been split once.
     pub fn join_on_disk(self, left: Vec<Bucket>) -> Result<Rows> {
-        // Whether a left row has a partner depends on all partitions that share it. The first one then does all the work.
+        // If the partitions share the left input, a left row is unmatched only if none of them has a partner for it. So
+        // for a join that must know this, the first partition reads the right inputs of all, and the others return
+        // nothing.
         let needs_all = !self.join.is_partitioned && returns_unpaired_left_rows(self.join.join_type);
         let partitions = match (needs_all, self.partition) {
             (false, own) => own..own + 1,
@@ -226,6 +234,7 @@ fn pairs(left: Vec<Bucket>, right: Vec<Bucket>, splits: u64) -> Vec<Pair> {
     assert_eq!(left.len(), right.len(), "both inputs of a join have the same buckets");
     let total: usize = left.iter().map(|bucket| bucket.rows).sum();
     let pair = |(left, right): (Bucket, Bucket)| {
+        // A bucket with more than half of all rows probably has one frequent key, which another hash would not divide.
         let can_split = splits < SPLITS_MAX && left.rows <= total / 2;
         Pair { left, right, splits, can_split }
     };
@@ -237,7 +246,9 @@ fn returns_unpaired_left_rows(join_type: JoinType) -> bool {
     matches!(join_type, JoinType::Left | JoinType::Full | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark)
 }
 
-/// A pass can tell whether a row has a partner only for the side that is read in pieces.
+/// The passes that join a pair which cannot be split further. Each piece meets the whole other side, so a pass can tell
+/// whether a row has a partner only for the side that is read in pieces. A full join therefore needs two: a left join,
+/// and an anti join for the unmatched right rows.
 fn passes(join_type: JoinType) -> Vec<Pass> {
     let pass = |join_type, in_memory| Pass { join_type, in_memory };
     match join_type {

@@ -12,6 +12,12 @@
 //!
 //! A `Scope` has the relations and columns that one `FROM` clause makes visible. It is *partial* if some of its columns
 //! are unknown. A *marked* name has an invisible suffix that makes it unique, which `output_name` removes.
+//!
+//! This file extends `Scope` and `Resolver`, the pass that resolves names (both in `scopes.rs`). Each `Relation` of a
+//! scope has its `columns`, and a `source` if its rows are those of one table. `expanded` lists the columns of a
+//! wildcard, and `named_by_subqueries` has the columns that subqueries use without a qualifier. `with_query` finds a
+//! visible `WITH` query. The `Provider` knows the primary key of a table (`grouping_key`), and records that the query
+//! relies on it. A *stored name* is `name` in the schema `public`, and otherwise `schema.name`.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -89,7 +95,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Expects that the names in `select` and `order` are resolved.
+/// Appends to `GROUP BY` each column that the query reads after grouping, if the primary key of its table is grouped.
+/// The names in `select` and `order` must already be resolved.
 pub(super) fn add_dependent_columns(
     select: &mut Select,
     order: &mut [OrderByExpr],

@@ -7,6 +7,17 @@
 //! The result is a `Scope`, which is *partial* if some columns are unknown, as those of most functions in `FROM` are. A
 //! *marked* name has an invisible suffix that makes it unique, which `output_name` removes. A relation gets one if an
 //! enclosing query has a relation of the same name.
+//!
+//! This file extends `Resolver` (in `scopes.rs`), the pass that resolves names. Its `scopes` are those of the enclosing
+//! queries, and `within` adds one while a closure runs. `expressions` and `query` resolve the names in these nodes, and
+//! `provider` knows the columns of tables. `widened` names the merged columns whose two sides had different types in an
+//! earlier attempt to plan. `merges` counts the joins that merge columns, and `unnamed` the subqueries without an
+//! alias.
+//!
+//! Each column of a scope has the expression for its `value`, and an `Origin`: it belongs to one `Relation`, or is
+//! merged and equal to the `Leftmost` column of that name, or is merged by a right or full join (`Either`). A scope
+//! `needs_expansion` if `*` must be written out, because DataFusion would list other columns. The `source` of a
+//! relation is the table whose primary key identifies its rows.
 
 use std::collections::HashSet;
 
@@ -85,6 +96,7 @@ impl Resolver<'_> {
 
     /// Removes `ASOF` or `FOR SYSTEM_TIME AS OF`, and returns the call that stands for it until [`crate::as_of_joins`] runs.
     fn time_mark(&mut self, join: &mut Join, left: &mut Scope) -> Result<Option<Expr>, SqlError> {
+        // The parser does not know `ASOF`, so that word has been replaced by `GLOBAL`.
         if std::mem::take(&mut join.global) {
             without_lateral(&mut join.relation)?;
             return Ok(Some(call(ASOF_MARK, vec![text("")])));
@@ -97,6 +109,8 @@ impl Resolver<'_> {
         Ok(Some(call(SYSTEM_TIME_MARK, vec![time])))
     }
 
+    /// The scope of one relation in `FROM`. If it is lateral, it can refer to `before`, the preceding items of `FROM`,
+    /// and to `left`, the left side of its own join.
     fn factor(&mut self, factor: &mut TableFactor, before: &Scope, left: &Scope) -> Result<Scope, SqlError> {
         let mut table = None;
         let source = self.source_of(factor);

@@ -7,6 +7,12 @@
 //!
 //! Each `FROM` clause around the expression has a `Scope` with its columns. A scope is *partial* if some of them are
 //! unknown, so the search for a name ends there.
+//!
+//! This file extends `Resolver` (in `scopes.rs`), whose `scopes` are these clauses, innermost last. `query` resolves a
+//! whole subquery. Each column of a scope has the expression for its `value`, and its `origin` is `Relation` unless
+//! `USING` has merged it. A relation `is_renamed` if it has a marked name, and `output_name` removes such a mark. A
+//! scope `is_before_lateral` if it has the relations that precede a lateral one, which the planner does not prefer to
+//! those of enclosing queries. `PRESENT` is a column that `joins.rs` adds for `count(t.*)`.
 
 use std::ops::ControlFlow;
 
@@ -134,6 +140,8 @@ pub(super) fn ambiguous(name: &str) -> SqlError {
     SqlError::new(sqlstate::AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
 }
 
+/// Visits the names outside of subqueries. Each outermost subquery is passed to the resolver as a whole, because its
+/// names need its own scope.
 struct References<'r, 'a> {
     resolver: &'r mut Resolver<'a>,
     /// The number of subqueries around the current node.

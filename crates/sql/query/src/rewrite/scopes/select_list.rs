@@ -4,6 +4,10 @@
 //! It replaces `*` by the columns where the planner would expand it differently, for example after `USING`. And
 //! PostgreSQL allows `SELECT a.id, b.id`, whereas the planner needs different names. So a repeated name gets a *mark*,
 //! an invisible suffix that is removed from the result.
+//!
+//! This file extends `Scope` (in `scopes.rs`). Its `columns` are in the order of `*`. The `value` of each is a
+//! qualified name, or an expression if `USING` has merged it. `relation` finds an item of `FROM` by its name, and
+//! `position` finds the only column with a name. `marked` adds a mark, and `output_name` removes it.
 
 use std::collections::HashSet;
 
@@ -20,6 +24,7 @@ use crate::time::WINDOW_MARK;
 use crate::walk::ast::{EachExpr, walk};
 
 impl Scope {
+    /// The names of the result columns. `None` if one is unknown, as it is for `*` over a partial scope.
     pub(super) fn output_names(&self, projection: &[SelectItem]) -> ColumnNames {
         let names = projection.iter().map(|item| match self.expanded(item) {
             Some(items) => items.iter().map(item_name).collect(),
@@ -84,6 +89,9 @@ impl Scope {
     }
 
     /// Gives the columns different names for the planner. Fails if one of `keys` names columns with different values.
+    ///
+    /// `keys` are the names by which `ORDER BY`, `GROUP BY` and `DISTINCT ON` refer to result columns. So `SELECT a,
+    /// t.a … ORDER BY a` is valid, but `SELECT x AS a, y AS a … ORDER BY a` is ambiguous.
     pub(super) fn distinguish(&self, projection: &mut Vec<SelectItem>, keys: &[String]) -> Result<(), SqlError> {
         let Some(mut names) = self.output_names(projection).filter(|names| has_repeats(names)) else { return Ok(()) };
         self.expand(projection)?;

@@ -6,6 +6,10 @@
 //! step can be inverted. A comparison in any other form is not recognized, and the view is refused.
 //!
 //! The steps must compute what the functions of `daybook_function` do. A test of the dataflow compares the two.
+//!
+//! `Type` is a PostgreSQL type, in the order `Date`, `Timestamp`, `Timestamptz`, so the greater of two is their common
+//! type. Operators on times are calls with names such as `operator-`. The steps `ToLocal` and `ToInstant` convert
+//! between an instant and the local time of a zone. `is_in` says whether an expression already has a `ClockComparison`.
 
 use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::tree_node::TreeNode;
@@ -144,6 +148,7 @@ impl Operands<'_> {
         let kind = self.time_type(time)?;
         let clock = self.clock_value(clock)?;
         let common = kind.clone().max(clock.kind.clone());
+        // A conversion changes the point in time only if it leads to `timestamptz` in a zone other than UTC.
         let keeps_value = kind == common || common == Type::Timestamp || self.zone == "UTC";
         let time = if keeps_value { time.clone() } else { cast(time.clone(), common.data_type(self.zone)) };
         Some((clock.converted(common), time))

@@ -9,6 +9,12 @@
 //! below which no row changes. `bounded_by` keeps only the given bounds and those that they imply. `retracting` records
 //! that rows can be removed, and `with_input` adds the reasons for which another input can change. A *join at a time*
 //! is `ASOF` or `FOR SYSTEM_TIME AS OF`, whose condition begins with a call that *marks* it.
+//!
+//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes, each with its bound in
+//! the field `watermark`. `shifted` adds an offset to a bound, and `least` is the lower of two. `distances_us` has the
+//! least difference between two time columns. Rows are `is_constant` if they read no table. For a table with keys,
+//! `versions` has the column at which a version of a row begins, and the bound of new versions. `upper_bound` returns a
+//! column and an offset whose sum is at least an expression.
 
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
@@ -47,7 +53,8 @@ pub(super) fn of_join(join: &Join, [left, right]: [&Finality; 2], conditions: &[
 
     // In a join at a time, a right row that fails a later condition can still replace the match.
     let conditions = if mark.is_some() { &[] } else { conditions };
-    // The sides of EXCEPT can have the same names, so a key is compared in only one direction at a time.
+    // The sides of EXCEPT can have the same names, so an equal key is used in only one direction at a time. With
+    // `GtEq`, the right side is the earlier one, which bounds the left rows that a new right row can affect.
     let order_of = |order| {
         let keys = join.on.iter().map(|(of_left, of_right)| Precedence::of_comparison(of_left, order, of_right));
         Vec::from_iter(keys.flatten().chain(terms.iter().chain(conditions).flat_map(|term| Precedence::of(term))))

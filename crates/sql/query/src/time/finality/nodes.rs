@@ -8,6 +8,12 @@
 //! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
 //! given bounds and those that they imply, `retracting` records why rows can be removed, and `unbounded` also gives up
 //! all bounds. A column `is_padded` if it can be NULL in a row that has another time, as after an outer join.
+//!
+//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes. `change_cause` says why a
+//! row can be retracted, and is `None` if rows are only added. It `is_constant` if it reads no table. `changing`
+//! promises nothing, and `without_times` promises only that rows are added. `select` and `project` give the same rows
+//! other columns, and `with_input` adds the reasons for which another input can change. A `TimeCondition` is the filter
+//! of `EMIT ON WINDOW CLOSE`: it passes a row once a watermark has reached one of its times plus an offset.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -175,6 +181,7 @@ impl Derivation<'_> {
 
     /// `rows` after a node has computed `value` for each. If `is_condition` is set, it keeps the rows for which that is true.
     fn with_subqueries(&mut self, mut rows: Finality, schema: &DFSchema, value: &Expr, is_condition: bool) -> Finality {
+        // More rows in the subquery cannot make `EXISTS` or `IN` false, so such a condition retracts no row.
         let stays_true = match value {
             Expr::Exists(test) => is_condition && !test.negated,
             Expr::InSubquery(test) => is_condition && !test.negated,
@@ -220,6 +227,7 @@ impl Derivation<'_> {
     /// instead.
     fn distinct(&mut self, input: &LogicalPlan, keys: &[Expr]) -> Finality {
         let schema = input.schema();
+        // `needs_key` finds the types with several encodings. `STAND_IN` is the type that `numeric` has before typing.
         let has_several_forms =
             |key: &Expr| needs_key(key, schema) || key.get_type(schema).is_ok_and(|own| *element(&own) == STAND_IN);
 
@@ -235,6 +243,7 @@ impl Finality {
     /// The output of a filter of `EMIT ON WINDOW CLOSE`, which is placed so that it passes only final rows. Later output is
     /// either later input, or a row that waits now.
     fn when_final(&self, condition: &TimeCondition, times: &[Expr], schema: &DFSchema) -> Self {
+        // The offset `AT_ONCE_US` marks a column by which a matched row of an outer join passes without waiting.
         let awaited = times.iter().zip(&condition.offsets_us).filter(|(_, offset_us)| **offset_us != AT_ONCE_US);
         let bounds = awaited.filter_map(|(time, offset_us)| {
             Some((column_in(schema, time)?, condition.watermark.shifted(1_i64.saturating_sub(*offset_us))))

@@ -7,6 +7,10 @@
 //! identify the stream and the order of an event, and the least *distance* between two time columns, such as one hour
 //! from `window_start` to `window_end`. `lower_bound` returns a column and an offset whose sum is at most an
 //! expression.
+//!
+//! `Finality` is defined in `finality.rs`. These facts are its fields `times`, `nulls`, `event_columns` and
+//! `distances_us`, all by the index of the column. `without_columns` empties the four, and keeps what is known about
+//! whole rows. An entry `[a, b]` in `distances_us` means `a >= b + distance`.
 
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNode;
@@ -41,6 +45,7 @@ impl Finality {
         output
     }
 
+    /// What is known about `value` as a time column. `None` unless it is computed from one in a recognized way.
     pub(super) fn time_of(&self, value: &Expr, schema: &DFSchema) -> Option<TimeColumn> {
         if self.times.is_empty() {
             return None;
@@ -94,6 +99,9 @@ impl Finality {
 }
 
 /// A timestamp column and an offset whose sum is at least `time`.
+///
+/// For example, `tumble_end(at, size)` gives `at` and `size`. A conversion between a local time and an instant gives
+/// `None`, because its offset depends on the zone. `daybook_range_key` wraps the sort key of a `RANGE` frame.
 pub(super) fn upper_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
     let is_instant = zone_of(time, schema)?;
     let (inner, offset_us) = match (without_alias(time), shifted_time(without_alias(time), schema)) {

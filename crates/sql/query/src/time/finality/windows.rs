@@ -8,6 +8,12 @@
 //! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
 //! given bounds and those that they imply, `retracting` records why rows can be removed, and `union` keeps what holds
 //! for both of two results.
+//!
+//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes, each with its bound in
+//! the field `watermark`. Such a column `is_window` if it is the start or the end of a time window, and `is_padded` if
+//! an outer join can make it NULL. `watermark_of` is the bound of an expression, and `upper_bound` returns a column and
+//! an offset whose sum is at least that expression. `SESSION_START` and `SESSION_END` are the window functions into
+//! which `SESSION(…)` is rewritten.
 
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::{GroupingSet, WindowFunction};
@@ -60,6 +66,8 @@ impl Finality {
     pub(super) fn after_aggregate(&self, aggregate: &Aggregate) -> Self {
         let keys = match &aggregate.group_expr[..] {
             [Expr::GroupingSet(all @ GroupingSet::GroupingSets(sets))] => {
+                // A key that some set omits is NULL in the totals of that set, which a row of any time changes. A
+                // constant takes its place, so that it gets no bound.
                 let if_common = |key: &Expr| sets.iter().all(|set| set.contains(key)).then(|| key.clone());
                 all.distinct_expr().into_iter().map(|key| if_common(key).unwrap_or_else(|| lit(true))).collect()
             }
@@ -86,7 +94,10 @@ impl Finality {
             && call.params.order_by.first().is_some_and(|key| key.asc && is(&key.expr, EventColumn::Sequence))
     }
 
-    /// A row whose time is NULL can arrive at any time, so the order gives a bound only if such rows come last.
+    /// The bounds after an operator in which a new row affects only its own `partition`, and there only the rows that
+    /// follow it in `order`. A partition key that has a bound keeps it, and so does the first other sort key if it is
+    /// ascending. A row whose time is NULL can arrive at any time, so the order gives a bound only if such rows come
+    /// last.
     fn in_partitions(&self, partition: &[Expr], order: &[SortExpr], schema: &DFSchema) -> Self {
         let first = order.iter().find(|key| !partition.contains(&key.expr));
         let time = first.filter(|key| key.asc && !key.nulls_first).map(|key| &key.expr);

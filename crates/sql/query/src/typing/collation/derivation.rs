@@ -3,6 +3,11 @@
 //!
 //! A text that is computed from other texts has their collation. A `COLLATE` clause takes precedence over the collations of
 //! columns, but only within its expression. A text without any collation, such as a constant, takes that of the others.
+//!
+//! A `Locale` is the order of one collation. They are ordered so that the one which is least often the default of a
+//! database is the greatest, and that is `Bytes`. An earlier stage has rewritten a `COLLATE` clause as a call of
+//! `COLLATE`. `COLLATION_KEY` computes the sort key of a text, and `TEXT_OF_COLLATION_KEY` recovers the text. A field
+//! `is_annotated` if its metadata says that it is a `uuid`.
 
 use std::sync::Arc;
 
