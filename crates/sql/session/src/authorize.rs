@@ -5,6 +5,12 @@
 //! - `row_security`: which policies apply. `policy_bypass` and `renames` refuse changes that would evade a restriction.
 //! - `owner_rights`: whether the owner of a view still has the rights for its inputs.
 //! - `read_only_request`: a request that must have no effect.
+//!
+//! `Privileges` (in `privileges.rs`) checks the rights of the session's user. `permits_on` combines the *access rules*,
+//! which are Kafka's ACLs, with the owner and the grants of a definition. `authorize` fails if a right is missing,
+//! `admit` fails if the user is no longer signed in, and `identity.deny` records a refusal for the audit. The rules
+//! call every table, view and function a "view". A *replacement* is a hidden view that is built to take the place of
+//! one whose query changes.
 
 mod file_user;
 pub(crate) mod owner_rights;
@@ -131,7 +137,8 @@ pub(crate) fn authorize_statement(
 }
 
 impl Privileges {
-    /// The usual errors list the dependent views, whose names the user may not be allowed to see.
+    /// Fails unless the user may drop `name`, and with `cascade` all that depends on it. Without `cascade`, it fails if
+    /// the user may not see one of the dependents, because the usual error would list their names.
     pub(crate) fn authorize_drop(&self, definitions: &SqlCatalog, name: &str, cascade: bool) -> Result<(), SqlError> {
         // A `DROP` of a table or a view can name a sink by mistake. Unless the user owns that sink, the rules for views
         // decide, as for a name that does not exist.
@@ -141,6 +148,8 @@ impl Privileges {
             None => self.authorize(Operation::Delete, Resource::view(name))?,
         }
 
+        // A drop on a copy of the catalog finds all dependents. Temporary ones and the policies of a dropped table need
+        // no right of their own.
         let mut trial = Definitions::clone(definitions);
         let Some(kind) = trial.get(name).map(|found| found.kind) else { return Ok(()) };
         let dropped = Definitions::drop(&mut trial, &DropDefinition { kind, name: name.to_owned(), cascade: true });

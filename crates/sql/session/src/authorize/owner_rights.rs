@@ -14,6 +14,12 @@
 //!
 //! Invariant: a caller asks after it has chosen the position of its rows. Rights change in the order of the log, so the
 //! answer then includes every revocation before those rows.
+//!
+//! The types are defined in `context/owner_cache.rs`. `OwnerRights` is the cache. It keeps one `Answers`, which belongs
+//! to one version of the committed `definitions`, the `access` rules and the `topics`, and has the result for each
+//! examined definition in `by_id`. A `Loss` has the `definition` whose owner lacks a `right`. `Privileges` (in
+//! `privileges.rs`) checks the rights of one user, and `sees` says whether that user may know of a definition.
+//! `altered` is the LSN of a definition's last change, or `UNCOMMITTED` if an open transaction has made it.
 
 pub(crate) mod changed_inputs;
 mod inputs;
@@ -85,6 +91,8 @@ impl Answers {
             return answer;
         }
 
+        // A definition is taken from the stack twice: first to add its inputs, and then, with `true`, when their
+        // answers are known.
         let mut ahead = vec![(definition, false)];
         while let Some((each, has_inputs)) = ahead.pop() {
             if known(each).is_some() {
@@ -114,7 +122,9 @@ impl Answers {
         let mut ahead = vec![definition];
         let mut seen = BTreeSet::from([&definition.name]);
         while let Some(each) = ahead.pop() {
-            // An unchanged materialized view is read by its name, and so can have the rows of a later definition.
+            // `same` is this version of the definition in the committed catalog, whose cached answer also covers its
+            // inputs. A materialized view that the transaction has not changed is read by its name. So it can return
+            // the rows of a later definition, `by_name`, which must not have stopped either.
             let is_read_by_name = each.kind == DefinitionKind::MaterializedView && each.altered != UNCOMMITTED;
             let by_name = self.definitions.get(&each.name).filter(|_| is_read_by_name);
             let same = self.by_id(each.id).filter(|found| found.altered == each.altered);
@@ -162,6 +172,7 @@ pub(crate) fn missing_right(
     definition: &CatalogItem,
     all: &Arc<SqlCatalog>,
 ) -> Option<String> {
+    // With `Basis::Stored`, owners and grants are looked up in `all`, and no USAGE on a schema is needed.
     let owner = Privileges::new(identity, Arc::clone(shared)).with_basis(Basis::Stored(Arc::clone(all)));
     missing::for_definition(&owner, definition, all)
 }

@@ -7,6 +7,12 @@
 //! grants of definitions (`privileges/definitions.rs`). The rules call every table, view and function a "view". A
 //! *subject* is a name in the schema registry, and a *category* is a group of event streams. A [`Readable`] names one
 //! input of a query.
+//!
+//! `permits`, `permits_on`, `grants` and `grants_rows` are in that other file. The first two combine rules and grants,
+//! and the others look only at owners and grants. `allows_either` needs a rule that allows one of several names, and
+//! none that denies any of them. `Readable::AllRows` stands for all rows of a relation with row policies, including the
+//! hidden ones. A user may read it only if no policy restricts that user. An *earlier position* is the LSN of a query
+//! with `AS OF`.
 
 pub(crate) mod default_grants;
 mod definitions;
@@ -241,6 +247,8 @@ impl Privileges {
         }
     }
 
+    /// Applies [`Self::redact`] to the errors of a stream. An input can be renamed while the stream runs, so the rights
+    /// are checked for its present name.
     pub fn redact_rows(&self, rows: SendableRecordBatchStream, inputs: &[Readable]) -> SendableRecordBatchStream {
         let privileges = self.clone();
         let inputs = inputs.to_vec();

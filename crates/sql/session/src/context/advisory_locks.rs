@@ -11,6 +11,10 @@
 //! The log knows the session as a *holder*, with a random id. A holder expires unless it is renewed (`renewal.rs`).
 //!
 //! Invariant: while the holder exists in the log, it has at least the locks that are counted here.
+//!
+//! A *member* is a node of the cluster. `ShardClient` proposes commands to the log, and `Backend` is this session's
+//! entry in the list of sessions, through which it can be terminated. A `Renewal` is the background task that keeps a
+//! holder alive and sends its releases.
 
 mod renewal;
 
@@ -178,6 +182,7 @@ impl AdvisoryLocks {
             }
             Ok(Err(AdvisoryLockRefusal::Taken)) => Ok(false),
             Ok(Err(refusal @ AdvisoryLockRefusal::Expired)) => {
+                // The session has lost its earlier locks, although its client still relies on them. So it must end.
                 self.backend.terminate();
                 Err(SqlError::new(sqlstate::ADMIN_SHUTDOWN, refusal.to_string()))
             }
@@ -206,7 +211,7 @@ impl AdvisoryLocks {
 
 impl Claim {
     fn new(shard: &ShardClient, backend: &Arc<Backend>) -> Self {
-        // A few bits of each half are constant.
+        // Each half of a random UUID has a few constant bits, at different positions. Their XOR has 64 random bits.
         let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
         let command = HoldAdvisoryLocks {
             holder: LockHolder { id: high ^ low, since: None, version: 0 },

@@ -1,6 +1,10 @@
 //! The state that all sessions of a node share: the handle of the log, the running views, the access rules, the
 //! options, the memory for queries, and several caches. Each session has a reference to one [`EngineContext`], usually
 //! called `shared`.
+//!
+//! `ShardClient` is that handle. A *member* is a node of the cluster, and is *isolated* while it has no leader.
+//! `Backends` lists the open sessions. A *source* copies (*captures*) tables from another database, and a *sink* sends
+//! rows to another system. An *outbox* is a table of that database whose rows become events instead of a table.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI32, Ordering};

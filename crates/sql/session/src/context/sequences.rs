@@ -6,6 +6,10 @@
 //!
 //! The session keeps a counter itself only while no other session can use it: for a temporary table, and until the
 //! commit of the transaction that has created the table or restarted the counter.
+//!
+//! *Apply* is the step in which each member executes a committed entry of the log. `earlier` is the number of changes
+//! of definitions that a transaction had made before, which a rollback to a savepoint compares. As in PostgreSQL's
+//! `setval`, a value `is_called` if it has already been given out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! One table declares each setting with its default and its allowed values. Some of PostgreSQL's settings exist only
 //! because drivers read or set them. As in PostgreSQL, a name with a period is free for applications, and the changes
 //! of some settings are *reported*: the protocol sends them to the client without a request.
+//!
+//! A *token* is a text that identifies a position in the log. With the token of a write, a later query waits until that
+//! write is visible.
 
 mod time_zone;
 
@@ -61,6 +64,7 @@ enum Kind {
     Zone,
     /// Only the default style, in any of its spellings.
     DateStyle,
+    /// How far a write must have come before it is acknowledged, such as `durable` or `applied`.
     Stage,
     /// One of these values, ignoring case.
     Choice(&'static [&'static str]),
@@ -496,6 +500,8 @@ impl Settings {
 }
 
 /// The key of a setting in [`Values`].
+///
+/// A name with a period belongs to the application, unless it begins with `daybook.`.
 fn key_of(name: &str) -> Result<Cow<'static, str>, SqlError> {
     let lower = name.to_ascii_lowercase();
     match lower.split_once('.') {

@@ -158,6 +158,10 @@ fn scheduled_inputs(name: &str, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem
     found
 }
 
+/// What is wrong with `table`, worded so that it can follow the name of a relation. `is_complete` says whether all its
+/// rows had been copied at the position of the query. A table `is_missing` if it is no longer captured. The source
+/// `holds` a topic while its changes wait for the end of a copy, and `differences` has the other known reasons why a
+/// table can differ from the database.
 fn problem(shared: &EngineContext, table: &CapturedTable, is_complete: bool) -> Option<String> {
     let definitions = shared.definitions();
     let Some(source) = definitions.source_of(table).filter(|_| !table.is_missing) else {

@@ -7,6 +7,10 @@
 //!
 //! Invariant: the definitions and the rows change together, and only after the log has accepted the rest of the
 //! transaction.
+//!
+//! A `MemoryReservation` counts towards the user's memory for queries. `TemporaryRows` keeps the rows of each table
+//! under the name of a topic that does not exist. `Erasures` describes the personal data that `ERASE` has removed,
+//! which must not survive in a temporary table.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -3,6 +3,12 @@
 //!
 //! The limits are read again for each statement, so `ALTER ROLE` also applies to open sessions. The limits on memory and
 //! processor time are passed to the user's account, which interrupts running work.
+//!
+//! This file extends `ClientConnection` (in `client_connection.rs`), the client of one session. `backend` is its entry
+//! in the list of sessions, with the `identity` that has signed in, so `SET ROLE` does not change the limits.
+//! `listing.shared` is the state of the node, with the server's options. An *account* measures memory and processor
+//! time. `self.account` is shared by all sessions of the user, and each statement opens an `Account` of its own that
+//! also counts for it. A *permit* is one of the user's places for concurrent work.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -99,6 +105,8 @@ impl ClientConnection {
         Ok(())
     }
 
+    /// Fails for a while after a statement of an *end user* has ended the SQL process, so that it cannot do that again
+    /// at once. End users are the customers of an application, who sign in with a JWT.
     fn refuse_suspended(&self) -> Result<(), SqlError> {
         let until = self.listing.shared.options.suspended_users.get(&self.account.name_hash());
         let remaining = until.and_then(|until| until.duration_since(SystemTime::now()).ok());

@@ -7,6 +7,11 @@
 //! A *scheduled* view is a materialized view with the option `refresh`. It is stored as a table, so its `kind` differs
 //! from the `shown_kind` that statements name. A *keyed* table stores the last row of each key, and keeps it even if
 //! retention removes its record.
+//!
+//! `session.definitions()` is the catalog as the session sees it, with the changes of its open transaction, which are
+//! `transaction.pending`. `session.names()` resolves names and checks the right to read them, and `inspecting` is its
+//! variant for a plan that never runs. `session.at` is the state that the scans of a statement share, and collects its
+//! notices. The *subjects* of a table are the names of its schemas in the schema registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -144,6 +149,9 @@ fn skips_table(definitions: &SqlCatalog, table: &TableDefinition) -> bool {
     table.if_not_exists && is_table
 }
 
+/// Creates or replaces a view. `views.check_with` compiles a materialized view without starting it, and returns its
+/// columns and inputs. `suggest_schedule` adds a hint if the option `refresh` would avoid the error. `moved` turns a
+/// position in the query into one in the whole statement.
 pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -> Result<Answer, SqlError> {
     let tag = if view.materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
     if view.materialized { refuse_system_name(&view.name) } else { refuse_relation_name(&view.name) }?;
@@ -186,11 +194,13 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     let (checked, uses) = if view.materialized {
         let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions));
         let checked = checked.map_err(|error| moved(suggest_schedule(session, view, error)))?;
-        // Operand types are checked only in queries, because existing views must continue to run.
+        // The plan of a materialized view omits the checks of operand types, so that a new check cannot stop an
+        // existing view. A new view is therefore also planned as a query.
         let context = QueryContext::in_time_zone(Arc::clone(&names) as _, view.time_zone());
         let query = context.plan_stored(&view.select).map_err(moved)?;
         check_types(&checked.schema, &query, &context)
             .map_err(|error| moved(suggest_schedule(session, view, error)))?;
+        // `restricted` has the inputs whose row policies apply to this user.
         refuse_stored_result(&names.uses().restricted)?;
         // A query that reads all versions of a table's rows is refused if compaction has removed some. An existing view
         // may keep its state, and then does not read them again. Otherwise its commit makes this check.
@@ -460,6 +470,9 @@ pub(super) fn skipped(tag: &str, name: &str) -> Answer {
 }
 
 /// Fails if the new `table` would read the topic of another table, but not its removals.
+///
+/// A *removal* is the record that `UPDATE` or `DELETE` writes to take a row back. Only a table with `ENVELOPE CHANGES`
+/// understands it.
 fn refuse_ignored_removals(definitions: &SqlCatalog, table: &TableDefinition) -> Result<(), SqlError> {
     let removes =
         |other: &TableDefinition| other.topic == table.topic && other.own_topic.is_some() && other.has_removals();

@@ -1,5 +1,7 @@
 //! Executes `DECLARE`, `FETCH`, `MOVE` and `CLOSE`. A cursor keeps the stream of a running query or subscription in the
 //! session, so that the client can take its rows in portions. It only moves forward.
+//!
+//! A cursor over `SUBSCRIBE` `is_endless`: it returns the changes of a query as they happen, and has no last row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

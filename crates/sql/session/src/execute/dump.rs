@@ -122,6 +122,7 @@ impl Dump<'_> {
         let of_ranks = |ranks: RangeInclusive<Rank>| {
             all.iter().filter(move |(rank, _)| ranks.contains(rank)).map(|(_, item)| item)
         };
+        // The schema `public` always exists, but can have grants, a comment and an owner.
         let mut created = vec![self.definitions.item_of(self.definitions.public_schema())];
         for item in of_ranks(Rank::Schema..=Rank::Source) {
             created.extend(self.create(item)?.then(|| Arc::clone(item)));
@@ -139,7 +140,8 @@ impl Dump<'_> {
 
         self.rules();
         created.iter().for_each(|item| self.grants(item));
-        // The objects above must not get these.
+        // Default privileges apply to new objects. They come after the objects above, which must get only their own
+        // grants.
         self.default_privileges();
         // An owner needs its grants, or its views would stop.
         created.iter().for_each(|item| self.owner(item));

@@ -59,6 +59,10 @@ pub(crate) async fn explain(
     }
 }
 
+/// Plans the query and chooses its position in the log, as its execution would. With `daybook.token = 'sources'`,
+/// `ANALYZE` first waits for the changes of the captured databases. If another member of the cluster has the inputs,
+/// that one explains the query. `Positioned::Found` means that a lookup by key has already returned the rows, without a
+/// physical plan.
 async fn explain_query(
     session: &mut SessionState,
     analyze: bool,
@@ -111,6 +115,9 @@ async fn explain_query(
     Ok(lines(text.into_iter()))
 }
 
+/// Shows the state and the operators of the running materialized view `name`. It fails if the view has *stopped*,
+/// because its owner has lost a right. A view `is_elsewhere` if only other members maintain it, and `text` is then sent
+/// to one of them. It is *stalled* if an error keeps it from continuing, whose message can quote its inputs.
 pub(crate) async fn explain_view(session: &mut SessionState, text: &str, name: &str) -> Result<Answer, SqlError> {
     let found = session.shared.definitions().get(name).filter(|found| !is_internal(found)).cloned();
     if found.as_ref().is_some_and(|found| found.is_scheduled()) {

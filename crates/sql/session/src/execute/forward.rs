@@ -5,6 +5,12 @@
 //! the parameters, the identity and the settings, and returns rows. Cursors, COPY and INSERT use them like local rows.
 //!
 //! A forwarded statement only reads, so it can be sent again until its first rows have arrived. It is never forwarded twice.
+//!
+//! `Planned` is a planned query, and its `uses` list what it reads. A `ViewHandle` stands for the stored rows of a view
+//! or a table. It `is_settled` if this member keeps them and they are not moving to another member, and `is_elsewhere`
+//! if only other members keep them. `Views::is_here` says whether a new statement should read them here.
+//! `forwarded_position` is set if this member has itself received the statement from another one. A `RequestedPosition`
+//! is the LSN or the time to read at, where `Available` means whatever needs no waiting.
 
 mod dispatch;
 pub(crate) mod feed;
@@ -128,7 +134,9 @@ pub(crate) fn remote_inputs(
     Ok(None)
 }
 
-/// Says why another member would not give the same result.
+/// Says what ties the statement to this member, so that another one would not give the same result. The text follows "a
+/// statement that" in an error. `None` if it can be forwarded. `transaction.pending` has the uncommitted changes of
+/// definitions, and `uses.restricted` the inputs whose row policies apply.
 fn obstacle(
     shared: &EngineContext,
     transaction: &Transaction,
@@ -230,6 +238,7 @@ async fn forward(
     let RemoteStatement { inputs, text, parameters, wanted, earlier } = statement;
     let snapshot = session.transaction.snapshot.as_ref().map(|cut| cut.lsn);
     let window_bytes = purpose.window_bytes();
+    // `needed` is the entry of the log that the other member must have applied. It is sent as a token.
     let (wanted, needed) = match purpose {
         Purpose::Write => (wanted, session.shared.shard.applied()),
         _ => position_for_read(&session.shared, &session.settings, &session.transaction, wanted),

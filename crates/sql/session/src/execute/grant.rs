@@ -6,6 +6,10 @@
 //!
 //! A change of rules or members cannot be rolled back. So it is refused between `BEGIN` and `COMMIT`, and in a request
 //! with several statements it waits until the others are committed.
+//!
+//! An *implicit* transaction is that of a request without `BEGIN`, and `transaction.grants` has the changes that wait
+//! for its commit. The name `*` stands for `PUBLIC`. An *end user* signs in with a JWT, and has the name
+//! `ISSUER::SUBJECT`.
 
 mod defaults;
 pub(super) mod objects;
@@ -37,7 +41,8 @@ pub(crate) async fn execute_grant(session: &mut SessionState, grant: &Grant) -> 
     let revokes = grant.revokes;
     let users = Vec::from_iter(grant.users.iter().map(|user| role_named(&session.privileges, &session.client, user)));
     let mut tag = if revokes { "REVOKE" } else { "GRANT" };
-    // Also with stale reads: REVOKE must find the rules that another member has just created.
+    // This member first applies all committed entries, even if the session accepts stale reads. REVOKE must find the
+    // rules that another member has just created.
     session.shared.shard.catch_up().await.map_err(|error| propose(&error))?;
 
     let notice = match &grant.target {

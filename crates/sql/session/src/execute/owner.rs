@@ -8,6 +8,10 @@
 //!
 //! A definition without an owner belongs to the server. A *draft* is a transaction's private copy of the catalog. A
 //! sink with a query has a hidden materialized view, which must always have the same owner as the sink.
+//!
+//! `Draft::annotate` adds a change such as an owner or a grant to a draft. `ownership_of` returns the change that gives
+//! a definition to the current user, or `None` if the server is to own it. `own_loss` finds a right that the owner of a
+//! definition lacks. With `must_exist`, a change fails if its user or role has been deleted before it is applied.
 
 use std::sync::Arc;
 
@@ -42,7 +46,8 @@ pub(super) fn with_owners(privileges: &Privileges, changes: Vec<DefinitionChange
 
 /// `None` if the server is the owner.
 fn ownership_changes(privileges: &Privileges, create: &CreateDefinition) -> Option<DefinitionChange> {
-    // While users are added to a running system, anonymous clients are administrators. Their views must outlast that.
+    // While the first users are added to a running system, anonymous clients are still administrators. The server owns
+    // what they create, so that their views keep running after anonymous clients have lost these rights.
     let identity = &privileges.identity;
     let is_server = identity.is_anonymous() && identity.is_administrator();
 

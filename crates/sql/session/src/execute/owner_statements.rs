@@ -114,7 +114,8 @@ fn authorize_new_owner(privileges: &Privileges, definition: &CatalogItem, owner:
     privileges.of(identity).authorize(Operation::Create, resource_of(definition))
 }
 
-/// Warns of each definition that stops, because its new owner lacks a right.
+/// Gives `definitions` to the owner `to`. It first tries that in a *draft*, a private copy of the catalog, and warns of
+/// each definition that would stop because its new owner lacks a right.
 async fn give(
     session: &mut SessionState,
     definitions: Vec<Arc<CatalogItem>>,
@@ -143,7 +144,8 @@ async fn give(
             continue;
         }
 
-        // A denial for the user does not apply to its role, so it must not be avoided in this way.
+        // A rule that denies this user a right does not apply to the user's roles. Giving a view to such a role must
+        // not evade that rule. So the user, acting as the new owner, must have the rights too.
         let as_owner = to.as_deref().and_then(|to| session.privileges.identity.acting_as(to).ok());
         if let Some(right) = as_owner.and_then(|identity| missing_right(&session.shared, identity, new, &all)) {
             let message = format!("permission denied: {} needs {right}, which a rule denies", described(new));
@@ -172,7 +174,8 @@ async fn drop_owned(
     let is_kept = |each: &CatalogItem| each.kind == DefinitionKind::Schema && is_temporary(&each.name);
     owned.retain(|each| owners.contains(&each.owner) && !is_kept(each));
     owned.reverse();
-    // A policy can call a function, and is dropped only with its table.
+    // Dependents are now before their inputs. Functions come later still, because a policy can call one, and is dropped
+    // only with its table. Schemas come last, when their objects are gone.
     owned.sort_by_key(|each| (each.kind == DefinitionKind::Schema, each.kind == DefinitionKind::Function));
 
     let mut drops = Vec::new();

@@ -19,6 +19,11 @@
 //!
 //! For example, `BEGIN; DROP VIEW a; CREATE VIEW a AS SELECT 2; COMMIT` writes one entry, so no other session ever
 //! finds `a` missing. Outside a transaction, a simple `CREATE` or `DROP` is proposed directly, without a draft.
+//!
+//! `session.at` is the state that the scans of a statement share; it also has the temporary objects and the counters of
+//! identity columns. `publish_pending` makes later statements see the last draft. `take_pending` removes and returns
+//! the entries from an index on, so 0 takes all. `session.saw` makes a write visible to the session's later statements.
+//! `explain_placement` sends a notice if the option `members` could not be followed.
 
 pub(crate) mod draft;
 mod rebase;
@@ -106,6 +111,7 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
         }
         other => return commit_alone(session, other).await,
     };
+    // With a low `daybook.ack`, the statement ends before its command is committed, and so has no outcome.
     let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
     session.saw(lsn).await;
     explain_placement(&session.privileges, &session.at, &before);
@@ -171,6 +177,8 @@ fn defer(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError
     }
 
     let mut draft = current_draft(session);
+    // The names of the statement were resolved in the catalog `resolved_with`. The draft can have other versions of
+    // these definitions, for which the statement was not checked.
     if let (Change::Create(create), Some(base)) = (&change, session.request.resolved_with.upgrade()) {
         let has_changed = |(name, altered): &(String, Lsn)| {
             draft.definitions().get(name).is_none_or(|found| found.altered != *altered)
@@ -260,6 +268,9 @@ fn temporary_after(session: &SessionState, pending: &[Pending]) -> Result<Option
     Ok(definitions_after_commit(draft.definitions()))
 }
 
+/// Steps 2 to 5 of a commit. `refuse_dropped_loss` and `refuse_loss` fail if the result of a view could not be computed
+/// again, because some of its input has been removed. `wait_for_handovers` waits until each sink of a replaced view has
+/// stored the difference between the old rows and the new ones.
 async fn write_changes(
     session: &mut SessionState,
     pending: Vec<Pending>,
@@ -312,6 +323,8 @@ async fn write_changes(
         return Ok(());
     }
 
+    // If replacements were built, the outcome decides whether they are kept. So it is awaited whatever `daybook.ack`
+    // says.
     let applied = match building {
         Some(_) => Some(propose_changes(session, command).await?),
         None => propose_until_stage(session, command).await?,

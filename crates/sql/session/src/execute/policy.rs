@@ -3,6 +3,10 @@
 //!
 //! A policy is a condition that limits the rows which a role can read or write. It is stored as a definition that
 //! depends on its relation, and its grants say to which roles it applies. `plan/policies.rs` applies it to queries.
+//!
+//! The grants of a policy have the privilege `Usage`. The *switches* are `ENABLE` and `FORCE ROW LEVEL SECURITY`, which
+//! are properties of the relation. The *scope* of a policy records what the names and columns in its conditions mean
+//! when it is stored. `valid_policy` returns a stored policy with conditions for the present columns.
 
 pub(crate) mod warnings;
 

@@ -6,6 +6,16 @@
 //!
 //! Invariants: a rule that denies overrides ownership and grants. Neither of these gives a right on a topic. Through a
 //! table over a topic that is not its own, they give at most the rights that the owner of the table has on that topic.
+//!
+//! This file extends `Privileges` (in `privileges.rs`), which checks the rights of one user. Its `identity` evaluates
+//! the rules: `allows` needs a rule that allows and none that denies, `denies` looks only for a denial, and `deny`
+//! records a refusal for the audit. `shared` is the `EngineContext`, the state of the node, with the committed
+//! definitions. `basis` is the [`Basis`] of the checks. A `Draft` is a transaction's private copy of the catalog, and
+//! its `base` is the catalog from which it was copied.
+//!
+//! The rules call every table, view, function and schema a "view". The name of a schema ends in `.`, and that of a
+//! function in `()`. A definition `is_internal` if it belongs to a sink or to another view. A table `is_keyed` if it
+//! keeps the last row of each key. `UNCOMMITTED` is the LSN of a change that is not in the log yet.
 
 use std::sync::Arc;
 
@@ -31,6 +41,7 @@ impl EngineContext {
     /// Whether the topic of `table` was created with it. A later topic with the same name can belong to someone else.
     pub fn has_own_topic(&self, table: &CatalogItem) -> bool {
         let Some(name) = table.own_topic() else { return false };
+        // Only a stored id that differs from that of an existing topic shows that the topic has been replaced.
         let id = table.properties.get(OWN_TOPIC_KEY).filter(|_| table.created != UNCOMMITTED);
         id.is_none_or(|id| self.shard.catalog().topic(name).is_none_or(|topic| topic.id.0.to_string() == *id))
     }
@@ -150,6 +161,8 @@ impl Privileges {
         let topic = Resource::topic(&definition.topic);
         let names = [Resource::view(&table.name)];
 
+        // There are two ways to the right: rules for the topic, or a grant on the table. A grant only passes on what
+        // the owner of the table may do with the topic, and no rule may deny it.
         let by_rules = needed.iter().all(|operation| self.identity.allows(*operation, topic));
         let is_passed_on = |operation: &Operation| {
             !self.identity.denies(*operation, &names)

@@ -3,6 +3,10 @@
 //! A member sends a query to another one if only that one stores its inputs. Many such *calls* share a connection. The
 //! caller sends [`Request`]s, and the other member answers with [`Reply`]s. It may be only a *window* of bytes ahead of
 //! the client, and the caller extends that window as the client takes rows.
+//!
+//! A *member* is a node of the cluster. A *token* is the text that identifies a position in the log. A *source* copies
+//! tables from another database, and `SeenChanges` has those of its changes that the client's session has already seen.
+//! `ViewReads` records what the views of a query have read.
 
 use std::io;
 

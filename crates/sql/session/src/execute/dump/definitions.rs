@@ -8,6 +8,12 @@
 //! have no secrets, no positions of sequences and no changes of topics. A *captured* table is the copy that a source
 //! keeps of an *upstream* table in another database. A *mirror* is a source that copies topics, and it is *promoted*
 //! when that has ended for good. Captured tables know their source by its `first_name`, which a rename does not change.
+//!
+//! The other fields of `Dump` are the `session` of the administrator, the catalog `definitions`, and `with_secrets`.
+//! `statement` and `comment` append to the script. A definition's `spelled` and `shown` forms have the present names of
+//! all that it refers to. Its `shown_kind` is the kind that statements name: a view with the option `refresh` is stored
+//! as a table. Its `label` is the option `members`. A *changelog* is a topic to which a materialized view writes its
+//! changes. A source `takes` the upstream tables that its options select.
 
 use std::collections::BTreeSet;
 
@@ -80,6 +86,7 @@ impl Dump<'_> {
         let table = item.table()?;
         let catalog = self.session.shared.shard.catalog();
         let Some(topic) = catalog.topic(&table.topic) else { return Ok(()) };
+        // These are the partitions and the configs with which the statement of the table would create the topic.
         let (partitions, first) = match (item.captured(), &table.own_topic) {
             // Only the source decides the partitions.
             (Some(captured), _) if self.source_of(captured).is_some() => {

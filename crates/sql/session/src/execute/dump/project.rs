@@ -3,6 +3,11 @@
 //!
 //! A line `-- file: PATH` begins or continues a file. The name of a definition cannot produce such a line, because every
 //! other comment begins with other words, and a statement begins with a keyword.
+//!
+//! This file extends `Dump` (in `dump.rs`), the script that is being written. `definitions` is the catalog, and
+//! `access` has the users and roles. `statement` and `comment` append to the script. `create` adds the statement of a
+//! definition, and returns false if it is omitted. `details` adds its indexes, options and comments. `sink` adds a sink
+//! together with its details and its owner. `ordered` lists the definitions so that each follows its inputs.
 
 use std::collections::BTreeSet;
 
@@ -46,6 +51,8 @@ impl Dump<'_> {
         }
 
         self.file(TEST_SETUP);
+        // A project does not create users, and its tests have no database to capture. So their setup creates the users
+        // that grants and owners name, and a table for each captured one.
         let grantees = all.iter().flat_map(|(_, item)| item.grants.keys().filter_map(|grantee| grantee.name()));
         let named = BTreeSet::from_iter(grantees.chain(all.iter().filter_map(|(_, item)| item.owner.as_deref())));
         for (user, _) in access.users().filter(|(user, _)| named.contains(&user[..])) {

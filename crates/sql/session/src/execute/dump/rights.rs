@@ -1,5 +1,10 @@
 //! Writes the part of `SHOW DUMP` that restores who may do what: users, roles, access rules, grants and owners.
 //! `dump.rs` chooses the order of these parts, so that a restore never allows more than the original server did.
+//!
+//! This file extends `Dump` (in `dump.rs`), the script that is being written. `definitions` is the catalog, and
+//! `access` has the users, roles and access rules, which are Kafka's ACLs. `statement` and `comment` append to the
+//! script. Password verifiers are included only `with_secrets`. `is_project` is set if the script becomes the files
+//! that `daybook apply` deploys.
 
 use std::collections::BTreeSet;
 
@@ -49,6 +54,7 @@ impl Dump<'_> {
         rules.sort_by_key(|rule| (rule.permission, *rule));
 
         for rule in rules {
+            // `CREATE ACL` refuses a name that looks like a pattern but matches nothing, which would stop the restore.
             if self.session.shared.access.resolve_rule(rule.clone()).is_ok() {
                 self.statement(&rule_text(rule));
             } else {
@@ -78,7 +84,8 @@ impl Dump<'_> {
         }
     }
 
-    /// The administrator who restores the dump would otherwise own the definitions of the server.
+    /// Adds `OWNER TO`. A definition without an owner belongs to the server, whose name is `OWNER_NAME`. If clients
+    /// sign in, that is stated too, because the administrator who restores the dump would otherwise become the owner.
     pub(super) fn owner(&mut self, item: &CatalogItem) {
         let has_users = self.session.shared.access.has_identities() && !self.is_project;
         let server = (item.name != PUBLIC_SCHEMA && has_users).then_some(OWNER_NAME);

@@ -9,6 +9,12 @@
 //!
 //! Each [`Pending`] is the change of one statement, with the *draft* after it: the transaction's private copy of the
 //! catalog. The `base` of a draft is the catalog from which it was copied.
+//!
+//! This file extends `Change` (in `open_transaction/definition_change.rs`), which is what one statement does to the
+//! catalog. `apply` repeats it on a draft. The `annotations` of a `Pending` are the owners, grants and properties that
+//! were added after it. `AllowRemovals` lets an append-only table have updates and deletes. A `Turn` is a lock on the
+//! `names` of the dependents, which `commit_turns` gives to one commit at a time. The `uses` of a definition are its
+//! direct inputs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +40,7 @@ pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending
 
     let turn = shared.commit_turns.wait_for(dependents).await;
     let current = shared.definitions().with_temporary(&Vec::from_iter(base.temporary().cloned()));
+    // Repeating is needed only if another commit has changed one of the dependents, or one of their inputs.
     let inputs = turn.names.iter().filter_map(|name| base.get(name)).flat_map(|dependent| &dependent.uses);
     let is_outdated = turn.names.iter().chain(inputs).any(|name| base.get(name) != current.get(name));
     let is_repeatable = is_outdated && pending.iter().all(|each| each.change.means_the_same(&base, &current));
