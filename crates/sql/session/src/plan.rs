@@ -8,6 +8,9 @@
 //! `session_values`, and the cache `shared_plans`.
 //!
 //! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
+//!
+//! A `Planned` lists its inputs in `uses`. Its `topics` are the topics behind them, and `policies` the row policies
+//! that it contains. These are compared with the catalog before each run.
 
 pub(crate) mod applied_policies;
 pub(crate) mod captured_columns;
@@ -197,7 +200,8 @@ pub(crate) fn plan(
         known[*index].get_or_insert_with(|| Arc::new(Field::new("", DataType::Int64, true)));
     }
 
-    // If planning fails for a query over always-empty relations, return an empty result.
+    // Some catalog queries of tools read only system relations that are always empty here, with syntax that the planner
+    // lacks. If planning such a query fails, `nothing` gives a query that returns no rows in its place.
     let without_rows = |error: SqlError| match nothing(&query.query) {
         Some(select) => context.plan(&select),
         None => Err(locate(error)),

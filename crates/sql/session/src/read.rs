@@ -97,6 +97,12 @@ pub(crate) enum Positioned {
 
 impl Reader<'_> {
     /// Waits for a position at which all inputs of the plan can be read, checks the plan, and prepares it for that position.
+    ///
+    /// `planned.uses` lists the inputs: `views` are the materialized views, `tables` the tables with stored rows, and
+    /// `topics` is true if the position needs offsets. The flags in `self.at` tell the scans how to react if they
+    /// cannot read at the cut. With `may_choose_again`, a table fails with the internal code `PASSED`, so that this
+    /// loop tries a later cut. Without it, the table *replays* its topic, which means that it computes its rows from
+    /// all records.
     pub async fn position(
         &self,
         planned: &Planned,
@@ -185,6 +191,8 @@ impl Reader<'_> {
     /// must wait for `wanted`, or reads no such table.
     fn earlier_read<'r>(&'r self, planned: &'r Planned, wanted: RequestedPosition) -> Option<EarlierRead<'r>> {
         let Planned { uses, topics, .. } = planned;
+        // These queries must not read an earlier state: one whose policy reads other relations or the clock, one that
+        // lists row versions or the status of sources, and one that depends on a watermark or on all event topics.
         let needs_present =
             uses.has_policy_inputs || uses.row_versions || uses.shows_source_status() || topics.has_other_inputs;
         if topics.captured.is_empty() || needs_present || uses.stored().next().is_none() {

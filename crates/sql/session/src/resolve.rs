@@ -6,6 +6,11 @@
 //!
 //! The text of a view, a function, a sink or a default is stored as it was written. It gets a *scope* instead, which
 //! has the schema in which each of its names was found. So it keeps its meaning with any other search path.
+//!
+//! This file also extends `SearchPath` (`resolve/search_path.rs`), which has the schemas of the setting `search_path`
+//! and the `definitions` of the session. `schema_of` finds the schema in which a name exists, and `schema_for_new` the
+//! one for a new object. A stored name has no schema if that is `public`. `QualifiedName::exact` wraps a name that is
+//! already resolved.
 
 pub(crate) mod search_path;
 

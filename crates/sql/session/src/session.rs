@@ -3,6 +3,12 @@
 //! The caller parses a text into statements, optionally describes them, and executes each one. This file does what all
 //! statements have in common: it checks the sign-in and the limits of the user, runs the statement in its own account
 //! of memory, and marks the transaction as failed after an error. The handlers are in `execute/`.
+//!
+//! `SessionState` (`execute/session_state.rs`) has what statements read and change. Its `client` is the connection,
+//! with the limits of its user, and `at` is the state that the scans and functions of plans share with the session. A
+//! `RunningStatement` has the account of one statement's memory and time, through which it can be interrupted. The
+//! `Backend` is the session's entry in `pg_stat_activity`. An error is *redacted* by removing what the user may not
+//! see.
 
 mod apply_project;
 mod dispatch;
@@ -131,6 +137,7 @@ impl Session {
         let answer = running.run(pin!(self.execute_in_request(statement, &parameters))).await;
         self.state.locks.confirm_release().await;
         let answer = answer.inspect(|answer| measure_answer(&running, answer));
+        // The rows are computed while the client reads them, so the statement keeps its account until they have ended.
         let answer = answer.map(|answer| answer.continuing(running, Some(self.backend())));
         answer.map_err(|error| {
             let error = explain_wait(error, &self.state.at, || self.state.names());

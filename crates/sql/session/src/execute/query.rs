@@ -25,6 +25,12 @@
 //! Sources affect a query in two more ways. While a table or a view processes a large change of a source, the query may
 //! omit that change and read at an earlier LSN (`read/earlier_lsn.rs`). And after a migration in the source's database,
 //! a column can lack its values for a while. `values_from` is then `None`.
+//!
+//! A `Planned` (`plan.rs`) is an optimized plan. Its `uses` lists its inputs, and `uses.stored()` are those that keep
+//! their rows on disk: materialized views and tables with a key. These follow the log in the background, in *steps*
+//! that can skip LSNs. A *cut* is an LSN with the end offsets of the partitions. `session.reads` remembers which
+//! changes of sources the session has seen, so that no later query omits them. A table that a source copies is
+//! *captured*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -108,6 +114,8 @@ pub(super) async fn select_planned(
     // The query runs to its end now, so that its effects do not depend on how many rows the client fetches.
     *session.at.setting_changes.lock() = Some(Vec::new());
     *session.at.lock_calls.lock() = (!planned.lock_columns.is_empty()).then(Vec::new);
+    // `set_config` and the functions for advisory locks only record their calls in the two lists above. The calls take
+    // effect after the query has ended.
     let had_snapshot = session.transaction.snapshot.is_some();
     let (planned, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
     let mut batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
@@ -358,6 +366,7 @@ async fn rows_at(
     let timeout = session.statement_timeout();
     let mut query_at =
         limit_planning(position_query(session, &context, &planned, parameters, wanted, earliest), timeout).await;
+    // A plan that has failed for lack of the values of a migrated column waits for them only once.
     let mut has_waited = false;
     for _ in 0..REPLANS_MAX {
         let awaits_values = !has_waited && !planned.is_rebuilt && planned.values_from().is_none();
@@ -433,6 +442,9 @@ fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuil
 }
 
 /// The LSN at which a short plan can run without waiting, and without a cut of the log.
+///
+/// The session's *delayed views* are those that it has recently read, and that still process a large change of a
+/// source. If there are any, this returns `None`, because the query may have to read at their earlier LSN.
 pub(super) fn current_lsn(session: &SessionState, planned: &Planned, wanted: RequestedPosition) -> Option<Lsn> {
     if !planned.operators.is_short() || session.transaction.keeps_snapshot() || session.at.is_writing() {
         return None;

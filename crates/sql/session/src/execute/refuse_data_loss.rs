@@ -9,6 +9,11 @@
 //! keep. A sink with a query has a hidden view, which is checked too. A view has *failing rows* if its query raises an
 //! error for some input rows, and is *stalled* if it cannot continue at all. A sink that only appends would never get
 //! those rows from a new view.
+//!
+//! `shared.views` is the runtime of the views on this member. A view `is_elsewhere` if only other members keep it, and
+//! its failures are then known from their reports. A *stored* table is one with a key, whose rows are kept on disk
+//! apart from its topic. A *project* is a folder of statements that `daybook apply` deploys. Details about a loss can
+//! quote the inputs of a view, so only a user who may read those gets them.
 
 use std::sync::Arc;
 
@@ -182,7 +187,8 @@ fn dropped_relations<'d>(definitions: &'d SqlCatalog, changes: &[DefinitionChang
     }
 
     let mut trial = definitions.clone();
-    // The log refuses the same change, and that error is reported.
+    // The changes are tried on a copy of the catalog, to find what their cascades drop. If one fails here, the log will
+    // refuse it too, and the client gets that error.
     if changes.iter().any(|change| trial.change(change, UNCOMMITTED, Default::default()).is_err()) {
         return Vec::new();
     }

@@ -11,6 +11,10 @@
 //! Sinks need more care. One that upserts gets the difference between the old and the new result, which is called a
 //! *handover*. One that appends cannot correct what it has sent, so [`stop_appends`] makes the switch happen between
 //! two of its batches. A *sink of events* appends to event streams, and stops before a row for which its query fails.
+//!
+//! A `Replacement` has the name of the `view`, and in `create` the definition with the temporary name. `shared.views`
+//! is the runtime of the views on this member, and `shard` the handle through which changes are proposed to the log. A
+//! proposal with `expected` is refused unless these definitions were last changed at the given LSNs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,6 +58,8 @@ pub(super) async fn build_replacements(
     replacements: Vec<Replacement>,
 ) -> Result<Building, SqlError> {
     refuse_loss(session, &replacements).await?;
+    // The proposal runs in its own task. If the statement is cancelled meanwhile, a `Building` is still made and
+    // dropped, which removes the replacements from the log.
     let started =
         tokio::spawn(Building::start(session.writing_shard(), session.shared.definitions(), replacements)).await;
     let building = started.map_err(|error| SqlError::internal(error.to_string()))??;
@@ -62,7 +68,8 @@ pub(super) async fn build_replacements(
         wait_until_built(session, replacement).await?;
     }
 
-    // Retention can have removed records before the replacement read them.
+    // Retention can have removed records between the first check and the time at which the replacement read them, so
+    // the check is repeated. For a view on other members, this member cannot see whether that has happened.
     let has_missed = |new: &Replacement| {
         session.shared.views.view(&new.create.name).is_some_and(|view| view.has_missed_input() || view.is_elsewhere())
     };

@@ -2,6 +2,11 @@
 //!
 //! These are the same users and roles that all other protocols have, and they are stored in the log. PostgreSQL's
 //! syntax is translated into the commands that change them. A password is stored only as a verifier.
+//!
+//! `session.shared.access.state()` is this member's copy of the users and roles. A *user* can sign in, and a *role* can
+//! only have members. A node is *open* if it has no users. `change_access` makes the changes, or in the implicit
+//! transaction of a request collects them in `transaction.grants`, to run after its commit. Only the creation of a user
+//! or a role is not deferred, so `is_partly_committed` then records that a failure of the request does not undo it.
 
 pub(crate) mod lookup;
 
@@ -39,7 +44,8 @@ pub(crate) async fn execute_role(session: &mut SessionState, statement: &RoleSta
     }
 }
 
-/// A dump has this form. The notices tell its reader which users do not have their former passwords.
+/// `CREATE ROLE IF NOT EXISTS`, which is the form that a dump uses. The notices tell whoever restores the dump which
+/// users do not have their former passwords.
 async fn create_missing_role(
     session: &mut SessionState,
     name: String,
@@ -63,6 +69,7 @@ async fn create_missing_role(
 async fn create_role(session: &mut SessionState, name: String, options: &RoleOptions) -> Result<Answer, SqlError> {
     refuse_access_change_in_block(&session.transaction, "CREATE ROLE")?;
     session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+    // The earlier `DROP ROLE` is deferred, so it would run after this statement instead of before it.
     if session.transaction.grants.iter().any(|change| matches!(change, AccessChange::Delete(_))) {
         let message = "CREATE ROLE cannot be in one transaction with an earlier DROP ROLE";
         return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message).with_hint("put COMMIT between them"));

@@ -2,6 +2,10 @@
 //!
 //! This type runs no statement. A handler in `execute/` borrows the parts that it needs, or all of them if it plans a query or
 //! changes a definition.
+//!
+//! A *source* copies the tables of another database. While a table or a view processes a large change of a source, a
+//! query may omit that change and read at an earlier LSN (`read/earlier_lsn.rs`). A *token* is a text with the LSN of a
+//! write, which a client passes to a later read in order to see that write. *Shared plans* are cached for all sessions.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -9,6 +9,11 @@
 //!
 //! Only *short* plans are shared: those that read a few rows by keys or indexes, and need no physical plan of
 //! DataFusion. `shaped.written()` parses the query as the client has written it, which a known shape otherwise avoids.
+//!
+//! A `Planned` (`plan.rs`) is an optimized plan, and its `uses` lists its inputs. `given` are the parameter types that
+//! the client has specified. A *position* is the LSN at which a query reads. The lookup in the cache gives
+//! `Found::NoRoom` if the plan is missing and the cache cannot take it. `session.at.is_writing()` is true while a write
+//! runs, or the open transaction has written.
 
 use std::sync::Arc;
 
@@ -177,6 +182,7 @@ impl<'a> Candidate<'a> {
 
         let context = session.context();
         let request = self.request(session);
+        // The plan outlives this session, so its memory must not count against the limit of this user.
         daybook_account::for_all_users(|| {
             let shared = Arc::new(SharedPlan::new(request, query, written, &context, &|| session.names()));
             // If the statement was interrupted, that can be why the plan has no operators.
@@ -209,7 +215,8 @@ fn answer((schema, rows): Rows) -> Answer {
     Answer::Rows { schema, rows, tag: RowsTag::Select }
 }
 
-/// The rights are checked again at the position. But a user without them must not learn the columns, or wait for a view.
+/// Whether the session may use the shared plan. The rights are checked again when the rows are read, but that is too
+/// late for a user without them, who must not learn the columns or wait for a view.
 fn may_run(session: &SessionState, planned: &Planned) -> bool {
     // A request must see its own writes in a materialized view, which needs another plan.
     let needs_own_changes =

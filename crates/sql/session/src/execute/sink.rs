@@ -10,6 +10,11 @@
 //! and `SKIP` discards them. `FINISH` ends a move to the target: it waits until everything is delivered, passes the
 //! counters of identity columns on, and pauses the sink. A *connection* is a named object with the target's address and
 //! credentials.
+//!
+//! `SinkControl` is the interface to that runtime. In a stored definition, `uses` names the definitions that it depends
+//! on, and `altered` is the LSN of its last change. A proposal that has this LSN in `expected` is refused after a
+//! concurrent change. A *token* names the LSN of a write. The special token `sources` means everything that the
+//! databases which Daybook copies (*captures*) have committed.
 
 pub(crate) mod create;
 pub(crate) mod results;
@@ -120,7 +125,8 @@ pub(crate) async fn execute_sink(
     }
 }
 
-/// A sink that begins to use a connection loses its own address and credentials.
+/// Returns `old` with the alteration applied. If the result uses a connection, the options that a connection supplies,
+/// such as the address and the credentials, are removed unless the statement has just set them.
 fn altered_sink(
     shared: &EngineContext,
     definitions: &SqlCatalog,
@@ -203,7 +209,8 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
         return Err(refused("it has parked rows")
             .with_hint("daybook.parked_rows has the reasons; correct them, and run ALTER SINK … RETRY"));
     }
-    // A running sink reports there that the target lacks values.
+    // A sink can continue although its target lacks some values. It then says so in `last_error`, and the move is not
+    // complete.
     if let Some(error) = status.last_error {
         return Err(refused(&shown_error(&session.names(), &sink, error)));
     }

@@ -7,6 +7,10 @@
 //! A source either captures the tables of a database, or is a *mirror*, which copies topics or event streams. To
 //! *promote* a mirror is to end its copying, after which clients can write to its topics. `control.examine` is the
 //! check against the upstream system, and returns warnings. A *mask* is an option that hides the values of a column.
+//!
+//! `defined_source` returns a source with the LSN of its last change (`altered`). A proposal that passes this as
+//! `expected` is refused after a concurrent change. The last argument of `examine` is `true` for a new source, whose
+//! objects in the upstream system must not exist yet. `session.saw` waits until this member has applied a change.
 
 pub(crate) mod counters;
 pub(crate) mod lookup;

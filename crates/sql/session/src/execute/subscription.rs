@@ -16,6 +16,11 @@
 //! after its view was replaced, a *resumable* one (`WITH (RESUME)`) is planned again from its text. It continues at its
 //! last position if possible. Otherwise it sends a *reset*, which tells the client to discard its rows, and then the
 //! current rows. Any subscription is started again if its input moves to another member, or if that member is lost.
+//!
+//! A *position* is a text with an LSN and a fingerprint of the query, which each progress event has. A subscription is
+//! *forwarded* if it runs on another member, because only that one stores its inputs. The permits of
+//! `shared.subscription_restarts` limit how many subscriptions are planned again at once, because one change of a view
+//! can restart thousands.
 
 mod barriers;
 mod computation;
@@ -204,7 +209,8 @@ impl Restart {
                 | sqlstate::SYSTEM_ERROR
                 | sqlstate::IO_ERROR
         );
-        // A row that has failed in the past may have been corrected since.
+        // The SQLSTATE classes 21 and 22 are errors that a row causes, such as a division by zero. That row may have
+        // been corrected since, so one new start from the current rows is tried.
         let is_past_row = matches!(error.sqlstate.get(..2), Some("21" | "22")) && self.attempts == 1;
         self.reporting.is_resumable && (is_outdated || is_past_row) && self.attempts <= RESTARTS_MAX
     }
@@ -212,7 +218,8 @@ impl Restart {
     /// Starts the subscription again. It begins with a reset unless it can continue from the position.
     async fn open(&self) -> Result<AnyFeed, SqlError> {
         let Privileges { identity, shared, .. } = &self.privileges;
-        // A waiting subscription is not polled while its client is slow, so it must not queue for a permit.
+        // A subscription is not polled while its client is slow. If it waited in the queue of the semaphore, it could
+        // be given a permit and block the others with it. So it tries again after pauses.
         let mut backoff = Backoff::new(RESTART_PAUSE_MIN, RESTART_PAUSE_MAX);
         let mut permit = loop {
             match shared.subscription_restarts.try_acquire() {

@@ -129,6 +129,8 @@ pub(crate) enum Work<'a> {
 /// A statement that is a transaction by itself runs again after a conflict, because the client has seen none of it.
 pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) -> Result<Answer, SqlError> {
     let Transaction { has_added, has_changed, snapshot, modes, .. } = &session.transaction;
+    // `has_added` and `has_changed` say that an earlier statement of the request has had an effect, and `snapshot` that
+    // one has read. A new attempt discards the transaction, and could repeat neither.
     let is_first = !session.transaction.is_in_block() && !has_added && !has_changed && snapshot.is_none();
     let modes = *modes;
 
@@ -138,6 +140,7 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
         let started = Instant::now();
         let written = write_once(session, work).await;
         attempts.computing += started.elapsed();
+        // `is_pipelined` means that more statements of the request can follow, so the transaction must stay open.
         let result = match written {
             Ok(answer) if !session.request.is_pipelined => commit_implicit(session).await.map(|()| answer),
             other => other,
@@ -228,6 +231,8 @@ async fn execute_truncate(session: &mut SessionState, names: &[TableName]) -> Re
             session.at.temporary.rows.lock().truncate(&table.definition.topic)?;
             continue;
         }
+        // In a table with keys, `TRUNCATE` is a `DELETE` of all rows. In an append-only table, no record can remove a
+        // row, so the commit trims the topic instead. That affects all tables of this topic.
         if table.definition.is_keyed() {
             let deletion = Write::new(name.clone(), WriteAction::Modify(Modification::default()));
             write_rows(session, &Write { is_truncate: true, ..deletion }, &[]).await?;

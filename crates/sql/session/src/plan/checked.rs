@@ -7,6 +7,13 @@
 //!
 //! Invariant: only [`Planned::check`] gives access to the operators of a plan. A subscription has no single position, so it
 //! calls [`check_inputs`] for each batch.
+//!
+//! This file also extends `Planned` (`plan.rs`), an optimized plan with what it depends on. `definitions` is the
+//! catalog with which it was made, and `policies` the row policies that it contains. In `uses`, `reads` is what the
+//! query names, and `view_inputs` is what its views read. `columns_of_views` and `policies.columns` are the columns
+//! that its plain views and its policies read in tables which a source copies. A *position* is the LSN at which a query
+//! reads, and `ReadAt` has the session's current definitions. A view is *stopped* while its owner lacks a right on an
+//! input.
 
 use std::sync::Arc;
 
@@ -168,7 +175,8 @@ impl Planned {
         if !self.uses.row_versions {
             return Ok(());
         }
-        // `row_versions` returns the past versions of rows, so the columns must always have had their values.
+        // `row_versions` returns the past versions of rows, so the columns must always have had their values. That is a
+        // check of the past (`true`) at LSN 0.
         let of_all_versions = self.policies.columns.check_at(Lsn(0), true);
         of_all_versions.map_err(|error| error.with_hint("use AS OF instead of row_versions"))
     }

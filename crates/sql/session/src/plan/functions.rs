@@ -3,6 +3,10 @@
 //! These are functions for the user and the settings, such as `current_setting`, and those that psql and drivers call
 //! in catalog queries, such as `pg_get_viewdef` and `pg_table_is_visible`. One table lists each name with the kind of
 //! its result. Functions for features that Daybook lacks return constants. The larger families are in `functions/`.
+//!
+//! Most functions hold `names` (`plan/names.rs`), which has the catalog, the settings and the rights of its session.
+//! The functions are created once and outlive changes of the catalog, so a call uses `names.now()`, which has the
+//! current definitions. The planner turns casts such as `::regclass` into calls of the `daybook_reg…` functions.
 
 pub(crate) mod advisory_locks;
 mod has_privilege;
@@ -435,6 +439,8 @@ fn schema(array: &ArrayRef, names: &SessionNames) -> Result<ArrayRef> {
     Ok(Arc::new(numbers.collect::<Result<Int32Array>>()?))
 }
 
+/// The OIDs of the relations with these names, or the names of those with these OIDs. With `must`, as in a cast to
+/// `regclass`, an unknown name is an error, or 0 if it begins with `pg_`. Without it, as in `to_regclass`, it is NULL.
 fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayRef> {
     let path = names.now().search_path();
     let relations = relations(&names.now());

@@ -16,6 +16,12 @@
 //! recorded in `Uses::view_inputs`, so that errors which could quote its rows are hidden from the reader.
 //!
 //! A user who may not see a name gets "permission denied" whether or not it exists.
+//!
+//! A `Readable` is a table, a view or a topic for which a right is needed. `at` is the state that the session shares
+//! with its scans, such as the read position and the uncommitted writes. `shared.views` is the runtime that keeps the
+//! rows of materialized views and of *stored* tables, which are those with a key. `Uses::replays` records that a scan
+//! must decode the records of a topic instead. A definition with `altered == UNCOMMITTED` was changed by the open
+//! transaction.
 
 use std::sync::Arc;
 

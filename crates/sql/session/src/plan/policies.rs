@@ -7,6 +7,13 @@
 //!
 //! In a policy, the user and the settings become constants, as in `tenant = 'ann'`. So the condition can use an index,
 //! and a subscription can maintain it. In a plan that several sessions share, they become parameters.
+//!
+//! This file extends `SessionNames` (`names.rs`), the *resolver* that tells the planner what each name means. Each view
+//! and each policy is planned with a changed copy of it. With `is_inside_view`, that copy checks no rights of the
+//! reader, and `qualified()` makes it ignore the search path. `note` adds to `Uses`, the list of the plan's inputs,
+//! whose `view_inputs` the user must be allowed to read in order to see the details of errors or past rows.
+//! `bound_parameters` is set for a subscription, and `session_parameters` for a shared plan. A `RowAccess` says which
+//! command accesses which rows, and so which policies apply.
 
 use std::sync::Arc;
 
@@ -60,6 +67,8 @@ impl SessionNames {
         let user = &self.privileges.identity;
         let name = &relation.name;
         let policies = policies_for(user, context.owner.as_ref(), &self.definitions, relation);
+        // The second argument allows reading the past only if the user's own policies apply, and not those of the owner
+        // of a view.
         self.note_all_rows(name, context.owner.is_none());
         let Some(policies) = policies else { return Ok(rows) };
 

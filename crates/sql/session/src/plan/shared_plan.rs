@@ -9,6 +9,10 @@
 //!
 //! Invariant: a shared plan has nothing of the session that made it. It has only short operators, and passes
 //! [`Planned::check`] with the rights of each user who runs it.
+//!
+//! `Planned` (`plan.rs`) is an optimized plan with its inputs (`uses`) and the catalog with which it was made. `keep`
+//! says that it can be reused. While a query is planned with `session_parameters`, each call such as `current_user`
+//! becomes a parameter and is listed there, and `clock` is the index of the parameter for `now()`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

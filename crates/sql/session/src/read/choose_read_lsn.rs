@@ -107,7 +107,8 @@ pub(crate) async fn find(
             if uses.views.is_empty() {
                 return latest(shard, uses);
             }
-            // A view that combines steps can have skipped the LSN of another one.
+            // The first attempt begins with the lowest LSN of the views. Another input can have skipped that one, so
+            // `last_common` goes back to an LSN that all have. It is used only if it is not before the requested one.
             let newest = common(uses, attempt > 0);
             let unskipped = (attempt == 0 && uses.views.len() > 1).then(|| last_common(uses.stored(), newest));
             let lsn = unskipped.flatten().filter(|found| *found >= lsn).unwrap_or(newest);
@@ -203,6 +204,7 @@ fn latest(shard: &ShardClient, uses: &Uses) -> Result<Cut, SqlError> {
     if uses.topics { Ok(shard.cut()) } else { at(shard, uses, shard.applied()) }
 }
 
+/// The lowest LSN that a materialized view of the statement has reached, or with `latest` the highest.
 fn common(uses: &Uses, latest: bool) -> Lsn {
     let lsns = uses.views.iter().map(|(_, view)| *view.lsn().borrow());
     let found = if latest { lsns.max() } else { lsns.min() };

@@ -12,6 +12,12 @@
 //! A *captured* table is one that a source copies from another database, and a *migration* is a change of its columns
 //! there. A table or a view processes the log in *steps*. *Bulk work* is a large step, or the repair of a whole
 //! captured table. A *cut* is an LSN with the offsets that the partitions had then.
+//!
+//! `planned.uses.stored()` are the inputs that keep their rows on disk: materialized views and tables with a key.
+//! `planned.topics` has `all` topics behind the query, and among them the `captured` ones, each with the LSN at which
+//! its table was last `altered`. Its `defined_at` is the last change of any other definition behind the query. `Seen`
+//! has two LSNs for a topic, up to which a result must include its `records` and its `migrations`. `awaited_sources`
+//! has the LSNs for which any client on this member has waited with `WAIT FOR SOURCE`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -192,6 +198,8 @@ impl EarlierRead<'_> {
         let mut times = Vec::new();
         for name in &topics.all {
             let topic = catalog.topic(name)?.id;
+            // A read before an erasure would show the erased data, and one before the creation of a topic would lack
+            // it.
             if shard.erasures().last_of(topic).max(shard.topic_history(topic).created) > lsn {
                 return None;
             }
@@ -199,6 +207,7 @@ impl EarlierRead<'_> {
             let captured = topics.captured.get(name).filter(|_| shard.capturing_source(name.clone()).is_some());
             // Clients can have written to any other topic, so none of its changes may be omitted.
             let required = if captured.is_some() { of_sources.of_topic(name) } else { Seen::up_to(self.wanted) };
+            // This is the first change of the topic after `lsn`, and so the oldest one that the result would omit.
             let next = shard.cuts_after(lsn, vec![topic], 1)?.pop();
             let lacks_records = next.as_ref().is_some_and(|cut| cut.lsn <= required.records);
             let lacks_migration = captured.is_some_and(|captured| lsn < captured.altered.min(required.migrations));

@@ -7,6 +7,12 @@
 //!
 //! The join itself stays in the plan, so this never changes an answer. If the outer side has too many rows or fails,
 //! the plan remains as it was.
+//!
+//! `stored_rows` returns the rows on disk that a scan reads, if it reads a materialized view or a table with a key. A
+//! `RangeScan` is a way to read them by a key or an index, whose *parts* are its columns or expressions. `with_lookup`
+//! pushes conditions down to the first scan of a plan, which uses them only to narrow its search. For a left and a
+//! right value, `Sides::order` returns the outer one first. `needs_only_partners` is true if an inner row without a
+//! partner has no effect on the result.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -20,6 +20,12 @@
 //! A *barrier* is the node above the condition of a row policy, which separates it from the user's own conditions.
 //! Invariant: the test uses conditions above a barrier only if the policy is known to allow the rows. Otherwise a user
 //! could find the values of a hidden row, by trying which conditions make the query fail.
+//!
+//! The test is attached to the `ViewHandle` through which a scan reads stored rows. `needing` sets it, `reading_only`
+//! restricts failures to the columns that the scan reads, and `fails_at` says whether a read would still fail.
+//! `AffectedRows` has the known values of the bad rows, and an `Effect` computes the known values after a projection.
+//! In a join, the side with the scan is called *inner*, the other one *outer*, and a *partner* is a matching row.
+//! `needs_only_partners` is true if an inner row without a partner has no effect on the result.
 
 use std::sync::Arc;
 
@@ -143,6 +149,7 @@ impl Marker<'_> {
 
     fn handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
         let view = view.reading_only(scan.projection.as_deref());
+        // With a limit in the scan, a bad row also decides which other rows are returned, so it is always needed.
         if scan.fetch.is_some() || scan.skip.is_some() {
             return view;
         }

@@ -133,6 +133,10 @@ impl RangeScan {
 
     /// Reads the rows in this range as of `lsn`. Returns `None` if the caller has to scan. `steps` must be those with
     /// which it was chosen.
+    ///
+    /// For `ORDER BY … LIMIT`, the read stops when enough rows have passed the filters. That works only within one
+    /// range, because the ranges of several equal values are not in one order. If the sort has further keys, the rows
+    /// that tie with the last one are needed too.
     pub fn read(
         &self,
         (view, lsn): (&ViewHandle, Lsn),
@@ -220,6 +224,8 @@ impl RangeScan {
         let text =
             |text: &str| converted(&(Arc::new(StringArray::from(vec![text])) as _), &self.key.parts[self.equal.len()]);
 
+        // The upper limit is the prefix with its last character increased, so `'ab%'` gives the range from `ab` to
+        // `ac`.
         let after = prefix.char_indices().rev().find_map(|(at, last)| {
             let next = (last..=char::MAX).nth(1)?;
             Some(format!("{}{next}", &prefix[..at]))

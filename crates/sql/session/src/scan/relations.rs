@@ -4,6 +4,12 @@
 //! Each chooses the cheapest way to get the rows: a lookup by key, a range of an index, all stored rows, or decoding
 //! the records of the topic. Plans are cached, so a scan contains no position. It takes that from the session when its
 //! physical plan is built.
+//!
+//! `at` is the state that the session shares with its scans (`ReadAt`). Its *cut* is the position: an LSN with the end
+//! offsets of the partitions. It also has the uncommitted writes, the notices, and flags such as `is_as_of`. The
+//! *stored rows* are those that a materialized view or a table with a key keeps on disk. `table_scan.rs` reads those of
+//! a table, and a `RelationTable` decodes records. `Relation::Events` is the table function `events()`, which lists the
+//! events of event streams.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -185,6 +191,7 @@ impl TopicScan {
             .with_counts(self.reports_size)
             .with_report(self.at.report(&self.relation))
             .without_hidden_events(self.at.is_past.load(Ordering::Relaxed))?;
+        // A filter `stream = '…'` on events is served by the index of that stream, without a scan of the topic.
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()
             && self.reports_size

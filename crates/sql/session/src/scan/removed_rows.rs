@@ -4,6 +4,12 @@
 //!
 //! The committed rows are read as the log defines the table, even if the transaction knows it with another envelope. The
 //! records of the transaction are then applied to them.
+//!
+//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table. `relation` is the definition
+//! as the transaction knows it, `stored` the rows that are kept on disk, and `limit` is set if only the first rows are
+//! needed. `scan_rows` is the ordinary scan. `Uncommitted` has the records of the transaction, and `OwnChanges` turns
+//! them into removed and added rows. In a definition, `has_removals` means the envelope `CHANGES`, and `converted` is
+//! the LSN at which the table got it, or `UNCOMMITTED` if the open transaction has done that.
 
 use std::sync::Arc;
 
@@ -52,6 +58,7 @@ impl TopicScan {
         let mut scan = Self { limit: None, ..self.clone() };
         if let Some(in_log) = in_log {
             scan.relation = Arc::new(Relation::table(in_log));
+            // The stored rows belong to the other envelope, so the records are decoded instead.
             scan.stored = None;
         }
         let Some(uncommitted) = uncommitted else {
@@ -81,6 +88,8 @@ impl TopicScan {
             return None;
         }
 
+        // The transaction can also have renamed the table. If it has its own definitions, the table is therefore found
+        // in the log by its id.
         let own_id = self.at.uncommitted.lock().as_ref().and_then(|own| own.get(&table.name).map(|found| found.id));
         let of_log = self.shard.definitions();
         let found = own_id.map_or_else(|| of_log.get(&table.name), |id| of_log.by_id(id));

@@ -7,6 +7,9 @@
 //! The compiled form contains neither the read position nor the values of parameters, so it is kept with a cached plan.
 //! The steps run in the order of the plan, so an expression gets only the rows that a row policy below it allows. Any
 //! failure gives `None`, and the physical plan then reports it.
+//!
+//! A *short plan* runs a whole query of a few rows in this way (`short_plan.rs`). A `Computed` is a compiled
+//! expression, which gets the values of its parameters when it runs.
 
 use std::sync::Arc;
 
@@ -106,6 +109,8 @@ impl RowSteps {
 
     /// The step that limits the rows of the sort at the index `sort`.
     fn limit_after(&self, sort: usize) -> Option<&CompiledNode> {
+        // Here `at == 0` is the sort itself, which can have its own limit. Otherwise only projections may be between
+        // the sort and the limit, because a filter there would need more rows than the limit says.
         let is_neutral = |(at, step): &(usize, &CompiledNode)| {
             matches!(step, CompiledNode::Project(..)) || *at == 0 && matches!(step, CompiledNode::Sort(_, None))
         };

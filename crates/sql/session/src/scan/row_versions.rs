@@ -2,6 +2,10 @@
 //! far as the table retains its changes. A user can see there how a row has changed over time.
 //!
 //! The name is resolved like the table itself, so it needs the same rights and gets the same row policies.
+//!
+//! A table with a key keeps its rows and their recent changes on disk (`TableHandle`), and follows the log in the
+//! background. `reach` waits until it has an LSN. If it is behind, it can apply many entries in one *step*, and then
+//! lacks the versions in between. `at` has the position of the statement and its queue of notices.
 
 use std::sync::Arc;
 

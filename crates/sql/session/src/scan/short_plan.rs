@@ -15,6 +15,10 @@
 //!
 //! Invariant: a short plan reports no error, and has no effect. If anything fails or the rows are too many, it returns
 //! `None`, and the caller runs the physical plan.
+//!
+//! `RowSteps` (`row_steps.rs`) are the compiled filters, projections, sorts and limits above a node, and `is_step`
+//! recognizes these. `over_input` rewrites a condition for the input of such a step, if that is possible. `ReadAt` has
+//! the session's read position and its uncommitted writes.
 
 mod equal_keys;
 mod grouping;

@@ -3,6 +3,11 @@
 //! The stored rows of a table follow the log in the background. If each `UPDATE … WHERE id = 7` waited for them, a
 //! series of writes would be slow. So a lookup reads the stored rows as far as they are, and the few records of the
 //! topic after that. It also includes the uncommitted writes of the transaction.
+//!
+//! The `snapshot` is the position of the transaction, as a `Cut`: an LSN with the end offsets of the partitions. `at`
+//! has the transaction's uncommitted `Writes`, and in `written` the table of the running write. A `WritableTable`
+//! encodes key values as the keys of records. If the stored rows are too far behind or not open, a lookup fails with
+//! the internal code `TABLE_IS_BEHIND`, waits for them with `reach`, and is repeated.
 
 use std::sync::Arc;
 
@@ -83,6 +88,8 @@ impl TableLookup {
         keys.retain(|key| seen.insert(key.clone()));
 
         let found = self.find(self.at.cut(), keys).await.ok()?;
+        // `may_lack_rows` means that a key without a row can have been deleted after the snapshot. `unfit_columns` have
+        // placeholders for values that do not fit their types. In both cases, the stored rows must give the answer.
         (!found.may_lack_rows && found.unfit_columns.is_empty()).then_some(found.rows)
     }
 
@@ -134,6 +141,7 @@ impl TableLookup {
             .with_hint("run the transaction again"))
     }
 
+    /// Finds the last records of `keys` as of `snapshot`, from the stored rows and the later records of the topic.
     /// Blocks.
     fn stored_keys(&self, topic: TopicId, snapshot: &Cut, keys: &[Bytes]) -> Result<StoredKeys, SqlError> {
         let definition = &self.table.definition;

@@ -4,6 +4,13 @@
 //! To *replay* the topic means to compute the rows from all its records instead. That is slow, and is done only if the
 //! stored rows cannot be used: for example, if they do not reach back to the position, or have other columns than the
 //! statement.
+//!
+//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table. `stored` is the handle of its
+//! stored rows. These follow the log in the background, and `reach` and `reach_rows` wait until they have an LSN.
+//! `lookup` finds rows by key without that wait, and `limit` is set if only the first rows in an order are needed. `at`
+//! has the position of the statement and its flags: `may_choose_again` means that the statement tries a later position
+//! after the internal error `PASSED`, and `may_plan_again` that it is planned again after a migration. A value is
+//! *unfit* if its column cannot store it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -97,9 +104,11 @@ impl TopicScan {
             }
         };
 
+        // An unfit value fails the scan only if the query reads its column.
         let table = &table.with_rows(|rows| rows.reading_only(projection));
         let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
             Ok(stored) => stored,
+            // The table no longer retains the position, or has applied it in one step together with later entries.
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
                 if self.at.may_choose_again.load(Ordering::Relaxed) {
                     return Err(external(SqlError::new(PASSED, error.to_string())));
@@ -185,6 +194,8 @@ impl TopicScan {
         loop {
             table.reach_rows(at).await?;
             match read() {
+                // A table that is opening again after a migration serves only lookups. `reach` waits until it can be
+                // scanned.
                 Err(SnapshotError::NotYet { .. }) if table.is_reopening() => table.reach(at).await?,
                 // After `reach_rows` returned, the table began to apply a large change. It cannot be read until that
                 // has ended.
@@ -199,7 +210,8 @@ impl TopicScan {
         let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
         let has_lost_records =
             topic.is_some_and(|topic| last_loss(table, &self.shard.topic_history(topic)) > table.stored_since());
-        // A read of the past has its own check, which the session can turn off.
+        // A query with `AS OF` has its own check for lost records, which `daybook.partial_history` can turn off. A
+        // position without the offsets of the partitions allows no replay at all.
         if (!has_lost_records || self.at.is_past.load(Ordering::Relaxed)) && !lacks_offsets(&self.at.cut()) {
             return Ok(None);
         }
@@ -218,12 +230,15 @@ impl TopicScan {
         let definition = &table.definition;
         let keys = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.written_keys(&definition.topic)));
 
+        // With an empty cut, this replay reads no committed record, and so returns only the rows of the transaction.
         let replay = RelationTable::new(Arc::clone(&self.relation), self.shard.clone(), Cut::empty());
         let replay = replay.with_uncommitted(Some(Arc::clone(uncommitted)));
         let rows = replay.scan(state, None, &[], None).await?;
         Ok(OwnRows { table: Arc::clone(table), keys: keys.map_err(external)?, rows })
     }
 
+    /// Records, for a notice to the client, how many records are not in the rows: those that the table has *rejected*
+    /// as invalid, and those that are *superseded* by a record with the same key in another partition.
     fn report_omitted(&self, table: &TableHandle) {
         let (mut records, superseded) = table.counts();
         if records.rejected == 0 && superseded == 0 {
@@ -256,6 +271,7 @@ impl PartitionStream for WithOwnRows {
 
 impl OwnRows {
     fn without_written(&self, rows: &RecordBatch) -> Result<RecordBatch> {
+        // The tombstones of the rows are made only to get the hashes of their keys.
         let keys = self.table.deletions(rows).map_err(external)?.hashes;
         let is_kept = BooleanArray::from(Vec::from_iter(keys.iter().map(|key| !self.keys.contains(key))));
         Ok(filter_record_batch(rows, &is_kept)?)

@@ -1,5 +1,9 @@
 //! Passes each kind of statement to its handler in `execute/`. There is one `match` that describes a statement (the
 //! types of its parameters and its result), and one that executes it. A new kind of statement is connected here.
+//!
+//! This file extends `Session` (`session.rs`), which serves one connection. Its `state` has all that the handlers need,
+//! such as the rights, the settings and the transaction, and `prepared` has the statements of `PREPARE`. `Kind` is the
+//! parsed statement, and `given` are the parameter types that the client has specified.
 
 use std::sync::Arc;
 
@@ -84,6 +88,8 @@ impl Session {
         if resolved.as_ref().is_some_and(|resolved| resolved.creates_temporary())
             && !temporary::has_temporary_schema(&self.state.definitions())
         {
+            // The schema for temporary objects is created at its first use, and the names are then resolved again with
+            // it.
             Box::pin(temporary::create_temporary_schema(&mut self.state)).await?;
             resolved = resolve::resolve_statement(&self.state.resolver(), statement)?;
         }

@@ -3,6 +3,11 @@
 //! A client that only follows the changes of one query needs no settings, plans or cursors afterwards. A server can
 //! have many thousands of these, so the session is freed once the subscription has started, and the caller gets only
 //! its stream of events.
+//!
+//! This file extends `Session` (`session.rs`), which serves one connection. A `RunningStatement` is the account of a
+//! statement's memory and time, through which it can be cancelled. The `Backend` and the `listing` keep the session
+//! visible in `pg_stat_activity`. A *progress* event says that the result is complete as of an LSN, and has a
+//! *position*: a text from which a later subscription can continue. A *reset* tells the client to discard its rows.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,6 +42,8 @@ impl Session {
         let running = self.start_execution(statement)?;
         self.state.privileges.identity.audit_statement(&running.text);
         catch_up(&mut self.state, &self.prepared, statement).await?;
+        // This fails if the user is no longer signed in. It follows `catch_up`, so that it sees the latest changes of
+        // users.
         self.admit()?;
 
         let notices = self.state.at.notices.clone();
@@ -59,6 +66,7 @@ impl Session {
             .await;
         let (schema, events) =
             opened.map_err(|error| self.state.privileges.redact(error, &[]).moved_by(statement.offset))?;
+        // The statement timeout applies only to the start. The subscription then runs until it is dropped or fails.
         running.account.set_timeout(None);
 
         let events = unfold((events, self.state.at.notices.clone()), |(mut events, notices)| async move {

@@ -4,6 +4,11 @@
 //!
 //! Any reader of a topic can define a table over it. Such a table must not be able to stop the producers, so only some
 //! tables count: see [`EngineContext::validating_tables`].
+//!
+//! This file extends `Sql`, the public handle of the SQL engine, and `EngineContext`, the state that all its sessions
+//! share. There, `shard` is the handle of the log and its topics, `access` has the users and their rights, and `checks`
+//! caches the compiled `CHECK` constraints of each table. A decoder *rejects* a record that does not fit the columns of
+//! its table.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -68,6 +73,8 @@ impl EngineContext {
         tables: &[Arc<CatalogItem>],
         mut records: Vec<Record>,
     ) -> Result<Option<Invalid>, SqlError> {
+        // The records have no offsets yet. They are numbered from `UNCOMMITTED_OFFSET`, as those of an open SQL
+        // transaction are, so that the offset in a result of the decoder identifies its record.
         let number = |offset: Offset| (offset.0 - UNCOMMITTED_OFFSET.0) as usize;
         for (at, record) in records.iter_mut().enumerate() {
             record.offset = Offset(UNCOMMITTED_OFFSET.0 + at as i64);

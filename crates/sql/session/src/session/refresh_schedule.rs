@@ -6,6 +6,11 @@
 //!
 //! After an erasure in its input, a view is refreshed at once. That refresh writes all rows again, so that the erasure
 //! can then remove all earlier records from the topic of the view.
+//!
+//! This file extends `Sql`, the handle of the SQL engine. In its `shared` state, `shard` is the handle of the log, and
+//! `follows()` is true on a member that is not the leader. `follows_bucket` marks a read-only node that follows the
+//! backups of another. The rows of such a view are the records of its own topic. An *erasure* permanently removes
+//! chosen records, and a *follow-up* is the further erasure that removes their copies from that topic.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -82,6 +87,7 @@ impl Sql {
         }
 
         let mut running = schedules.values().filter(|schedule| schedule.running.is_some()).count();
+        // The view that has waited longest gets the next free place.
         views.sort_by_key(|view| schedules[&view.id].check_at);
         for view in views {
             let Some(schedule) = schedules.get_mut(&view.id) else { continue };
@@ -159,7 +165,8 @@ impl Sql {
         running.run(pin!(execute_write(&mut session.state, work))).await.map(drop)
     }
 
-    /// A conflict is not a failure of the view. The message can quote a value, so it is not logged.
+    /// Stores the SQLSTATE of a failed refresh in the log, where `daybook.views` finds it. A serialization error only
+    /// means that a concurrent change has won, and is not stored. The message can quote a value, so it is not logged.
     async fn note_failure(&self, view: &CatalogItem, error: &SqlError) {
         let shard = &self.shared.shard;
         let is_known = RefreshStatus::of(view, shard).failure.as_deref() == Some(error.sqlstate);

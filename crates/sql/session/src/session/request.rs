@@ -8,6 +8,12 @@
 //! The `Effect` of a statement says which case applies. `Adds` only creates something new, and `Changes` writes rows,
 //! or changes what exists. `ChangesConnector`, such as `ALTER SOURCE`, cannot be rolled back. `NeedsCommit`, such as
 //! waiting for a sink, cannot work with uncommitted changes.
+//!
+//! This file extends `Session` (`session.rs`), which serves one connection. In `state.transaction`, `is_implicit` means
+//! that no `BEGIN` has opened it, and `has_added` and `has_changed` record which of these effects it has had. In
+//! `state.request`, `is_pipelined` means that more statements can follow, and `is_partly_committed` that a failure no
+//! longer undoes everything, which the error then says. `execute_resolved` authorizes and runs one statement. A
+//! *connector* is a source or a sink.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -68,6 +74,7 @@ impl Session {
         let running = self.start_work("COMMIT".into(), &self.limits());
         self.measure_as(&running, Arc::new(Normalized::new("COMMIT".to_owned())), Category::Transaction);
         let committed = running.run(pin!(commit_implicit(&mut self.state))).await;
+        // The client must not get its answer before other sessions can take the advisory locks of the transaction.
         self.state.locks.confirm_release().await;
         committed.map_err(|error| self.fail_with(error))
     }
@@ -89,7 +96,8 @@ impl Session {
             self.execute_in_transaction(statement, effect, parameters).await?
         };
 
-        // As in PostgreSQL, the last statement fails if the commit does. Rows can still fail, so they must end first.
+        // As in PostgreSQL, the last statement of a request fails if the commit does. A statement that returns rows can
+        // still fail while they are read, so `end_pipeline` commits after it.
         if !self.state.request.is_pipelined && matches!(answer, Answer::Done { .. }) {
             commit_implicit(&mut self.state).await?;
         }
@@ -109,6 +117,8 @@ impl Session {
         self.state.transaction.has_run_query |=
             effect != Effect::Session && self.state.transaction.state == TransactionState::Open;
 
+        // `created_table` lets an `ADD PRIMARY KEY` that follows a `CREATE TABLE` create that table again with the key.
+        // Any statement other than `ALTER` ends that possibility.
         if !matches!(&*statement.kind, Kind::Alter(_)) {
             self.state.transaction.created_table = None;
         }

@@ -6,6 +6,10 @@
 //!
 //! One connection carries many statements, and each is a *call*. For flow control, a call may send a *window* of bytes,
 //! and then waits until the caller returns *credit*. The error code `DECLINED` tells the caller to try another member.
+//!
+//! This file extends `Sql`, the handle of the SQL engine, which creates the sessions. A `Backend` is the entry of a
+//! session in `pg_stat_activity`, through which it can be terminated. A subscription sends *progress*, the LSN as of
+//! which its result is complete, and a *reset* tells its client to discard its rows.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -158,6 +162,7 @@ impl Server {
     fn take_session(&self, client: Client) -> Result<ClientSession, SqlError> {
         let key = serde_json::to_string(&client).map_err(|_| unexpected())?;
         let mut idle = self.idle.lock();
+        // A session that was told to terminate while it was idle is not used again.
         let fits = |idle: &ClientSession| idle.client == key && !*idle.session.state.client.backend.signals().borrow();
         if let Some(found) = idle.iter().rposition(fits).and_then(|index| idle.remove(index)) {
             return Ok(found);
@@ -228,6 +233,10 @@ impl Call {
 
         let session = &mut client.session;
         session.admit().map_err(|error| SqlError::new(DECLINED, error.message))?;
+        // The session takes over the state of the client's own session. `wanted` is the LSN or time at which the query
+        // must read. `earlier` is set if it may omit recent changes of sources, and has the lowest allowed LSN and the
+        // changes that the client has seen. `snapshot` is the LSN of the client's open transaction, and `reads_history`
+        // says that `AS OF` has chosen it.
         session.state.request.forwarded_position = Some(wanted);
         let (earliest, seen) = earlier.unzip();
         session.state.request.forwarded_earliest = earliest;
@@ -256,6 +265,8 @@ impl Call {
 
         let rows = self.send_rows(session, &statement, &parameters, matches!(purpose, Purpose::Write));
         self.with_notices(&notices, Box::pin(rows)).await?;
+        // If the backend is gone, the call was closed meanwhile and has terminated the session, which must not be
+        // reused.
         if self.backend.lock().take().is_some() {
             self.server.keep_session(*client);
         }
@@ -388,6 +399,8 @@ async fn execute(
         Kind::Query(query) => {
             let (planned, (schema, rows)) =
                 planned_rows(&mut session.state, &statement.kind, query, parameters).await?;
+            // For a write, the caller must record from which topics the views have their rows, so that a later erasure
+            // finds the copies.
             let reads =
                 if is_for_write { reads_of_views(&session.state.shared, &planned.uses) } else { ViewReads::default() };
             Ok((Answer::Rows { schema, rows, tag: RowsTag::Select }, reads))

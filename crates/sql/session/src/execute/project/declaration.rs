@@ -174,7 +174,7 @@ impl Declaration {
             _ => return Vec::new(),
         };
 
-        // The body of a function can be a string.
+        // The body of a function can be a string, which is one token. So its text is also split into words.
         let text = self.statement.text.to_lowercase();
         let mut words = words_of(&self.statement.text);
         if has_any_relation {
@@ -209,7 +209,8 @@ fn subject_of_alter(alter: &Alter) -> Option<(Rank, Subject)> {
     }
 }
 
-/// The unique constraints and the options of the rows in `CREATE TABLE`. They are stored beside the statement.
+/// Makes an `ALTER TABLE` for each unique constraint and each row option in `CREATE TABLE`. The catalog stores these
+/// apart from the statement of the table, so they are deployed like separate statements.
 fn parts_of_table(table: &Declaration, definitions: &SqlCatalog) -> Result<Vec<Declaration>, SqlError> {
     let (Kind::CreateTable(_), Some(name)) = (&*table.statement.kind, table.name()) else { return Ok(Vec::new()) };
     let (statement, constraints) = CreateTable::parse(&table.statement.text)?.split_unique()?;
@@ -229,17 +230,21 @@ fn parts_of_table(table: &Declaration, definitions: &SqlCatalog) -> Result<Vec<D
     actions.iter().map(declare).collect()
 }
 
-/// Puts each definition after those that it mentions. What a table needs gets the rank of tables.
+/// Puts each definition after those that it mentions. `all` must be sorted by rank. A definition that is moved ahead
+/// takes the rank of the one that needs it, so a function that a table calls is created together with the tables.
 fn inputs_first(all: &[Declaration], by_name: &BTreeMap<&str, usize>) -> Vec<Declaration> {
     let mut ordered = Vec::new();
     let mut seen = BTreeSet::new();
     for (first, Declaration { rank, .. }) in all.iter().enumerate() {
+        // This is a depth-first search. Each declaration is on the stack twice: with `false` to push its inputs, and
+        // with `true` to emit it after them.
         let mut ahead = vec![(first, false)];
         while let Some((at, has_inputs)) = ahead.pop() {
             if has_inputs {
                 ordered.push(Declaration { rank: *rank, ..all[at].clone() });
             } else if seen.insert(at) {
-                // A word in a function can be the name of a view by chance, and no table needs a view.
+                // `mentions` only compares words, so it can find a view by chance in a function that a table calls. No
+                // table needs a view, so relations are moved ahead only for views and functions of the rank `Query`.
                 let is_needed = |input: &usize| match &all[*input].subject {
                     Subject::Definition { kind: DefinitionKind::Function, .. } => true,
                     Subject::Definition { kind, .. } => kind.is_relation() && *rank == Rank::Query,

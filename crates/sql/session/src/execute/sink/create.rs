@@ -6,6 +6,11 @@
 //! A sink sends a table, a view or a query to another system, its *target*. If its query needs state, it gets a hidden
 //! materialized view, which is created and replaced with it. Otherwise it converts the records of one topic directly
 //! (`bound.topic`). To *bind* a sink is to store what its names mean now, so that later renames do not change it.
+//!
+//! `pending` has the changes of definitions in the open transaction, one for each statement. Each has a *draft*: the
+//! catalog as it is after that change, whose `base()` is the catalog before the transaction. A definition with `created
+//! == UNCOMMITTED` exists only in a draft. A sink that `requires_appends` can only add rows to its target, and cannot
+//! correct them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -79,7 +84,8 @@ pub(super) async fn replace_sink(session: &mut SessionState, given: &SinkDefinit
     let BoundSink { sink, uses, view } = bind_sink(session, &old.replaced_by(given.clone())?, has_new_input)?;
     refuse_other_feed(&definitions, &old, &sink, view.is_some())?;
 
-    // Each encryption gives another text, and a new text would restart the sink.
+    // The stored statement has its secrets encrypted, and each encryption gives another text. A new text would restart
+    // the sink, so the old encrypted options are kept if their values are the same.
     let keys = session.shared.options.secret_keys();
     let statement = match keys.decrypt(&old.options) {
         Ok(options) if options == sink.options => {

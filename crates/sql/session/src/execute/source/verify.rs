@@ -10,6 +10,11 @@
 //! A *captured* table is a table of PostgreSQL or MySQL whose changes the source writes to a topic. With `REPAIR`, the
 //! source *publishes* the differing rows to that topic, and a SQL table that differs from its topic is built again. A
 //! `TableVersion` identifies the list of columns that the database had at the comparison.
+//!
+//! The source runs on the leader, and `control.verify` is polled until it has the result. `Patience` is the start and
+//! the limit of a wait, and an `Obstacle` says what is still awaited (`wait.rs`). To *replay* a topic is to compute the
+//! rows of a table from all its records. A *stored* table keeps its rows on disk, so it can have rows whose records
+//! retention has removed since `stored_since()`. A rebuild would lose these, and is then refused.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -251,6 +256,8 @@ async fn compare_rows(
         let first = read_both_sides(session, item, table, RangeChecksums::new(table.primary_key.clone())).await?;
         let Some(second) = first.next_pass() else { return Ok(RowDifferences::default()) };
 
+        // Compaction or an erasure during the pass can make the replay differ from a correct table. So differences
+        // count only if nothing was removed meanwhile.
         let before = removals();
         let found = read_both_sides(session, item, table, second).await?.differences();
         if found.count() == 0 || removals() == before {
@@ -274,6 +281,8 @@ async fn read_both_sides(
     let context = session.context();
     let cut = session.shared.shard.cut();
     session.at.set(cut.clone());
+    // The scan takes its position from `session.at`, where an earlier query can have left these flags set. It must read
+    // exactly at `cut`, as a query without `AS OF`.
     for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
         flag.store(false, Ordering::Relaxed);
     }

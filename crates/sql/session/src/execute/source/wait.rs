@@ -10,6 +10,12 @@
 //! has stored everything before that point. The answer (`CaughtUp`) has the LSN of that moment, and lists the
 //! `unfinished` tables: those that are still being copied, and those that an error has *stopped*. Sources run on the
 //! leader, so this member must then also apply that LSN.
+//!
+//! A *token* normally names the LSN of a write that a query must see. A table that a source copies is *captured*.
+//! `transaction.snapshot` is the position at which a transaction reads, which its first query fixes.
+//! `transaction.sources` has the answers for which it has waited before that. `session.reads.seen` and
+//! `shared.awaited_sources` record the LSN before which no later query may read the data of a source, for one session
+//! and for the whole member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

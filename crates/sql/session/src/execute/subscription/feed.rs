@@ -9,6 +9,12 @@
 //!
 //! A *step* is the changes of all inputs up to one LSN (`inputs.rs`). The notices concern *captured* tables, which a
 //! source copies from another database, and *rejected* records, which a table omits because they do not fit it.
+//!
+//! `ResultSource` (`plan.rs`) has the `inputs`, each of which is the stored rows of a table or a view (`view`) with the
+//! `keys` that the query needs, and the `computation` that turns their changes into those of the result. A computation
+//! `has_state` if it joins or aggregates, and must then first get all selected rows. `temporary` is set if a temporary
+//! view computes the query. A `ZBatch` is rows with the weights +1 or -1. `Guard` checks the rights. A *reset* tells
+//! the client to discard its rows, and only a *resumable* subscription may send one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -270,6 +276,8 @@ impl LiveResult {
 
     /// Opens the inputs at `lsn`, and reads their rows if the client or the computation needs them.
     fn open(&mut self, lsn: Lsn, sends_rows: bool) -> Result<(), SqlError> {
+        // A subscription that cannot start again with a reset must also follow large transactions and migrations. For
+        // that, its inputs need the computation, to discard the changes that do not affect the result.
         let continued = (!self.is_resumable).then_some(&self.source.computation);
         self.inputs = Inputs::open(&self.source.inputs, lsn, continued);
         if self.source.computation.has_state() {

@@ -11,6 +11,10 @@
 //! The keys of a scan are a list of [`Term`]s, which are combined with OR. For example, `a = 1 AND b IN (2, 3)` gives
 //! the terms `a = 1, b = 2` and `a = 1, b = 3`. The columns need not be a primary key. Here, `view` is the stored rows
 //! of a table or a materialized view, and `can_look_up` says whether they have a key or an index on some columns.
+//!
+//! A `RowSelection` has the wanted keys, each with a count. The counts of joined keys change with the rows of the other
+//! scan: when `ann` joins a team, the key of that team gets +1. A `ZBatch` is changed rows with such weights. An
+//! `InputPlan` (`inputs.rs`) is the result for one scan, where `keys: None` means all rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,6 +92,8 @@ pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<Input
     // The scans of a subquery have higher numbers than those that it restricts, and must come first.
     let mut open = Vec::from_iter((0..scans.0.len()).rev());
     loop {
+        // Each pass finds the keys of one more scan, which can then give keys to others. Keys from constants and
+        // subqueries (`false`) are preferred, because those from ordinary joins change often.
         let found = [false, true].into_iter().find_map(|uses_all_joins| {
             open.iter().find_map(|&scan| {
                 let terms = Search { scans, scan, known: &inputs, uses_all_joins }.in_plan(plan)?;
@@ -135,6 +141,7 @@ impl Keys {
 
         let mut constant = RowSelection::default();
         for term in others {
+            // A constant key has the count 1, which never changes.
             add_keys(&mut constant, &term.constants, &[1], &view.schema())?;
         }
         Ok(Self { constant, joined, unindexed })
@@ -270,7 +277,8 @@ impl Search<'_> {
         terms.filter(|terms| self.can_look_up(terms))
     }
 
-    /// The terms for the rows of one side of a join that have a partner on the other side.
+    /// The terms for the rows of one side of a join that have a partner on the other side. `is_right` says that the
+    /// restricted side is the right one.
     fn with_partner(&self, join: &Join, is_right: bool) -> Terms {
         if join.null_aware || join.null_equality != NullEquality::NullEqualsNothing {
             return None;

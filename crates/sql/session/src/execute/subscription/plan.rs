@@ -7,6 +7,12 @@
 //! subscription has the same rows as the earlier one. So the position also has a fingerprint of the plan and its
 //! inputs, and the *timeline*, which changes when a backup is restored. If the position cannot be used, the client gets
 //! a *reset*: it discards its rows, and receives the current ones.
+//!
+//! `Uses` lists the inputs of a plan, and its `view_inputs` are those behind its views. An `InputPlan` is one scan,
+//! with the stored rows (`view`) and the `keys` of the rows that it needs. The `Computation` turns the changes of the
+//! scans into those of the result, and `has_state` if it joins or aggregates. The `Guard` checks the rights while the
+//! subscription runs. In a `Start`, `after` is the LSN whose result the client already has, and `least` the LSN that
+//! the result must reach.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -137,6 +143,8 @@ pub(super) fn plan_subscription(
 
     let policies = AppliedPolicies::of(&names, &roles);
     let columns = [policies.columns.clone(), planned.columns_of_views.clone()];
+    // With the highest LSN, this fails only for a column whose values have not arrived at all. `start` later chooses an
+    // LSN that has them.
     columns.iter().try_for_each(|columns| columns.check_at(Lsn(u64::MAX), false))?;
     Ok(SubscriptionPlan {
         columns,
@@ -251,7 +259,8 @@ fn over_stored_rows(
 }
 
 fn over_temporary_view(select: &StoredQuery, names: &SessionNames) -> Result<ResultSource, SqlError> {
-    // The resolver of a view checks no rights.
+    // A temporary view is planned with the resolver of the view runtime, which checks no rights. So the session's
+    // resolver first plans the query, which checks them and lists the inputs.
     let is_administrator = names.privileges.identity.is_administrator();
     let uses = if is_administrator { Uses::default() } else { names.clone().uses_of(select)? };
     let sees_inputs = names.privileges.first_denied(&uses.view_inputs).is_none();
@@ -316,7 +325,8 @@ fn lacks_topic(names: &SessionNames) -> bool {
     tables.any(|table| catalog.topic(&table.topic).is_none())
 }
 
-/// The optimized plan has only the claims that the policies use, so a renewed JWT does not change it.
+/// Adds the plan to the fingerprint. Of the claims in a user's JWT, the optimized plan has only those that the policies
+/// use, so a renewed JWT does not change the fingerprint.
 fn hash_plan(plan: &LogicalPlan, hasher: &mut DefaultHasher) {
     plan.display_indent().to_string().hash(hasher);
     // The text shortens some constants.

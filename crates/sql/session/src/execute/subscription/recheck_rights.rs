@@ -4,6 +4,13 @@
 //! returns each event.
 //!
 //! Invariant: rows are checked after they were read, so the check includes every revocation before them.
+//!
+//! A definition keeps its `id` through renames, and `altered` is the LSN of its last change. A `Readable` is a table, a
+//! view or a topic that needs a right to be read. `view_inputs` are those behind the views of the query, which the user
+//! need not be allowed to read, but which errors can quote. A table is *append-only* if it is not `is_keyed`. Its
+//! `envelope` is the rule by which a record changes its rows, and `own_topic` is set if its topic was created with it.
+//! The definitions, the rights and the topics are immutable snapshots, so equal addresses mean that nothing has
+//! changed.
 
 use std::sync::{Arc, Weak};
 

@@ -10,6 +10,11 @@
 //!
 //! A *keyed* table keeps the last row of each key, whereas in an *append-only* table each record adds a row. A
 //! *captured* table is a copy that a source keeps of a table in another database, and cannot be altered here.
+//!
+//! `item` is the table's entry in the catalog, as the transaction has changed it so far. `item.table()` is its parsed
+//! definition, `item.create_table()` its statement, and `item.altered` the LSN of its last change. The *snapshot* is
+//! the LSN at which the transaction reads. `require_no_later_rows` makes the commit fail if the table gets rows after
+//! the snapshot.
 
 use std::sync::Arc;
 
@@ -65,6 +70,7 @@ pub(super) async fn alter_table(
             TableAction::SetType { column, sql_type } => {
                 let at = column_index(item.table()?, column)?;
                 if Box::pin(set_type(session, &item, at, sql_type)).await? == TypeChange::DependsOnRows {
+                    // The new type can change the result of any `CHECK`, so all are validated, from the index 0 on.
                     validate_checks_from(session, name, 0).await?;
                 }
             }

@@ -10,6 +10,11 @@
 //! This file also has the refusals of `TRUNCATE` for append-only tables, which concern the same readers. In the code,
 //! `has_removals` means that a table has the envelope `CHANGES`. `is_keyed` is true for such a table too, because its
 //! whole rows serve as keys. A definition that was `created` at `UNCOMMITTED` exists only in the open transaction.
+//!
+//! `Run` (`run.rs`) is the state of the running write: `plan.table` encodes rows as records, and `stored` is the
+//! table's rows on disk. `write_snapshot` fixes the LSN at which the transaction reads. `change_writes` adds records to
+//! the transaction, and `apply_change` a change of a definition. The `binding` of a view records what its names meant
+//! when it was created, and `topics.named` there lists the topics that it reads directly.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

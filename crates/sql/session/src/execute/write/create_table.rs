@@ -3,6 +3,11 @@
 //! The rows of every table are the records of a topic, so such a table gets a topic of its own. This file chooses its
 //! name and its configs, and inserts the rows of the query. The commit creates the topic, the table and the rows in one
 //! entry.
+//!
+//! `session.transaction.pending` has the changes of definitions in the open transaction, and `session.at.writes` its
+//! records and new topics. `definitions()` includes these changes. A `Run` (`run.rs`) is the state of one write.
+//! `options.is_named` means that the statement has chosen the name of the topic. The rows of a temporary table stay in
+//! the session, and get no topic in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,6 +202,7 @@ fn choose_topic(
         name = unclaimed_topic(&session.privileges, &table.topic, options)?;
     }
 
+    // The name of a topic is free again if this transaction has dropped the table that owned it.
     let exists =
         catalog.topic(&name).is_some() && !freed_topics(current_draft(session).base(), &definitions).contains(&name);
     if exists || owned.contains(&name) || catalog.is_reserved(&name) {

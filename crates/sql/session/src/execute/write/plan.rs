@@ -9,6 +9,11 @@
 //! one row for each default that is needed.
 //!
 //! `replaces_by_key` is true for a table with a key. `is_restricted` means that row policies apply to the user.
+//!
+//! An `Arbiter` says which violations `ON CONFLICT` handles: all, those of the primary key, or those of one unique
+//! index. A `WritableTable` is a table with what is needed to encode its rows as records, and its `key` lists the key
+//! columns. A table without a key identifies a row by all its values, so a join in `UPDATE … FROM` numbers its rows, to
+//! tell two equal rows from one row with two partners.
 
 use std::sync::Arc;
 

@@ -11,6 +11,12 @@
 //!
 //! Data can also arrive indirectly. A view or a temporary table (`trace`) remembers the topics of its rows. The system
 //! tables in the schema `daybook` quote keys and records in lists and error messages.
+//!
+//! `Uses` lists the inputs of a plan: `reads` are those that the query names, and `view_inputs` those behind its views.
+//! `began_at` is the LSN that was applied when the statement began. A view is *outdated* if it still has data that an
+//! erasure has removed from its input, until it is built again. `forwarded` is set if another member has run the query,
+//! and has reported what its views have read. `Run` is the state of the write, and `Source::Changes` means an `UPDATE`,
+//! or without assignments a `DELETE`.
 
 use daybook_auth::Operation;
 use daybook_command::{Derivation, DerivedFrom, NoteDerivation};

@@ -9,6 +9,12 @@
 //! 2. It starts the query with the rights of the owner, and with the settings of a new session.
 //! 3. It compares the rows with those at the snapshot, and writes the difference.
 //! 4. It notes the topics that it has read, so that an erasure refuses the commit and later finds the view.
+//!
+//! An *erasure* permanently removes chosen records, and must also reach the views that have copied them.
+//! `transaction.reads` collects the topics that the query has read (`reads.rs`). `writes.reads.add_topic` makes the
+//! commit fail after a later erasure of a topic, and `add_view` stores these topics as the origin of the view. The
+//! *snapshot* is a `Cut`: an LSN with the end offsets of the partitions. A *captured* table is one that a source copies
+//! from another database.
 
 mod columns;
 pub(super) mod create;

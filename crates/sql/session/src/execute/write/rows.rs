@@ -133,6 +133,8 @@ pub(super) async fn write_source(
 
 /// Removes the detail of `error` if the user may not read all rows of the table. For a violated constraint, that detail
 /// has the values of the row.
+///
+/// A statement *writes blindly* if its user may change the table, but not read it, as `DELETE FROM t` allows.
 fn without_hidden_values(privileges: &Privileges, plan: &WritePlan, error: SqlError) -> SqlError {
     let is_hidden = writes_blindly(privileges, plan) || plan.policy_checks.is_some();
     if is_hidden && matches!(plan.source, Source::Changes(_)) { SqlError { detail: None, ..error } } else { error }
@@ -335,6 +337,8 @@ pub(super) async fn insert_rows(
 
     let found = find_rows(session, run, records.keys()).await?;
     let mut claims = unique_claims(session, run, plan.unique.iter().collect(), rows).await?;
+    // `is_new` is false for the rows that conflict, and that `ON CONFLICT` handles. The *arbiter* of the plan says
+    // which key or unique index it handles. Any other conflict is an error here.
     let is_new = new_rows(run, (rows, records), &found, &mut claims)?;
     let mut unfit_columns = found.unfit_columns.clone();
     for (index, claims) in plan.unique.iter().zip(&claims).filter(|(_, claims)| !claims.taken.is_empty()) {
@@ -379,12 +383,14 @@ async fn change_rows(
 ) -> Result<(), SqlError> {
     let table = Arc::clone(&run.plan.table);
     if !table.definition.has_removals() {
-        // Fails if the table has rows that their keys do not identify.
+        // This lookup of no keys is made only for its check: it fails if the table has rows that their keys do not
+        // identify.
         find_rows(session, run, Vec::new()).await?;
     }
 
     while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
         let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
+        // A join can return one row of the table several times. The line above has kept only the first of these.
         let old_keys = table.deletions(&batch)?;
         let count = batch.num_rows();
 

@@ -6,6 +6,11 @@
 //!
 //! The result is one [`Claims`] for each index: the hashes of the values that the new rows *claim*, and their holders.
 //! `table.deletions(rows)` is used here only to get the encoded primary keys of rows.
+//!
+//! `Run` (`run.rs`) is the state of the write, and `run.stored` is the table's rows and indexes on disk. These follow
+//! the log in the background, and `reach` waits for them. They cannot be used if `has_same_rows` is false, as after an
+//! uncommitted `ALTER TABLE`. The *snapshot* is the LSN at which the transaction reads. `writes` are its uncommitted
+//! records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -106,6 +111,7 @@ async fn indexed_holders(
     let table = &run.plan.table;
     let topic = &table.definition.topic;
     let schema = table.relation.schema();
+    // This is `None` if the transaction has created or truncated the table, so that no committed row counts.
     let has_stored_rows =
         session.at.read_writes(&session.shared.shard, &table.definition, |writes| writes.stored_topic(table))?;
 
@@ -178,6 +184,8 @@ async fn scanned_holders(
 
     let snapshot = write_snapshot(session).await?;
     session.at.set(snapshot);
+    // The scan takes its position from `session.at`, where an earlier query can have left these flags set. It must read
+    // exactly at the snapshot, and see the writes of the transaction.
     for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
         flag.store(false, Ordering::Relaxed);
     }

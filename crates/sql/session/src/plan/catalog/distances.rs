@@ -8,6 +8,9 @@
 //! A *reader* is a consumer group, a table, a view or a sink. Its distance has two sides: the lag behind the newest
 //! record, and the time until an unread record is removed. `stuck` lists the problems that need an operator. A
 //! *contract* is a requirement in the configs of a topic, such as that consumers can replay one day.
+//!
+//! `texts`, `number`, `count` and `moment` make the values of a row, and `moment(-1)` is NULL. The *held* bytes of a
+//! reader are the changes that a table or a view keeps on disk for it.
 
 use std::sync::Arc;
 

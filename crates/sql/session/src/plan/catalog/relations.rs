@@ -1,6 +1,10 @@
 //! Describes each table and view that the user may see, with its columns, key and indexes. `information_schema` and
 //! `pg_catalog` both build their rows from these descriptions. A view does not store its columns, so they are found by
 //! planning its query.
+//!
+//! `names` (`plan/names.rs`) has the catalog and the rights of the session. `unchecked()` copies it without the checks
+//! of a query, so that the columns of a view are known even if the user may not read its inputs. A materialized view
+//! with the option `refresh` is stored as a table, so `shown_kind()` can differ from `kind`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,6 +7,11 @@
 //! A table with a key is *stored*: it keeps its rows on disk, and runs like a materialized view. Other tables read
 //! their topic, and have few figures. The *column cache* has copies of rows in Parquet files. `stop_reason` is set if
 //! the owner lacks a right, and the lag comes from the node's periodic `sample` of all readers.
+//!
+//! `names` (`plan/names.rs`) has the user's rights and the catalog, and `unchecked()` copies it without the checks of a
+//! query, so each function here applies `privileges.sees` itself. `is_restricted` means that row policies hide rows
+//! from the user. `with_slow_columns` fills its columns only if the query uses them. A table `is_elsewhere` if only
+//! other members keep its rows, and `is_scheduled` marks the storage of a view with the option `refresh`.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -7,6 +7,11 @@
 //! A table *rejects* a record that does not fit its columns. A *failing row* is one for which the query of a view
 //! raises an error. A view is *stalled* if it cannot continue, *stopped* while its owner lacks a right on an input, and
 //! *elsewhere* if only other members keep it. It is *rebuildable* while the log still has all its input.
+//!
+//! `names` (`plan/names.rs`) has the user's rights and the catalog, and `unchecked()` copies it without the checks of a
+//! query, so each function here applies `privileges.sees` itself. `is_restricted` means that row policies hide rows
+//! from the user. `with_slow_columns` fills its columns only if the query uses them. A *scheduled* view has the option
+//! `refresh`, and runs its whole query periodically. `count(None)`, `rounded(None)` and `moment(-1)` are NULL.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -2,6 +2,10 @@
 //!
 //! A counter is named `TABLE_COLUMN_seq`, with the current name of its table. As in PostgreSQL, a rollback does not undo
 //! a call.
+//!
+//! A `Sequence` is the counter of one column. For a committed, permanent table, its value is in the log. `names`
+//! (`plan/names.rs`) has the catalog and the rights of the session, and `names.at.sequences` is the session's own
+//! state, such as the values for `currval` and `lastval`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Finds the rows with equal keys, for the joins and the `GROUP BY` of short plans. These plans read at most about a
 //! thousand rows. For so few, sorting needs less preparation than a hash table.
+//!
+//! A *short plan* runs a query of a few rows without a physical plan of DataFusion. `Compiler` (`short_plan.rs`)
+//! translates a logical plan into one, and its `state` is DataFusion's session. A `Computed` is a compiled expression.
+//! Any `None` here makes the query use a physical plan instead.
 
 use std::cmp::Ordering;
 
@@ -15,7 +19,8 @@ use crate::scan::computed::Computed;
 struct KeyOrder(Vec<DynComparator>);
 
 impl Compiler<'_> {
-    /// Refuses the types in which equal values can have different bytes.
+    /// Compiles a key of a join or a group. Returns `None` for floating-point and nested types, in which equal values,
+    /// such as 0 and -0, can have different bytes.
     pub(super) fn key(&self, key: &Expr, columns: &DFSchema) -> Option<Computed> {
         let kind = key.get_type(columns).ok()?;
         (!kind.is_floating() && !kind.is_nested()).then(|| Computed::compile(key, columns, self.state))?

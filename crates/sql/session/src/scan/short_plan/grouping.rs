@@ -1,6 +1,11 @@
 //! `GROUP BY` and aggregates in a short plan, which reads a few rows by keys and runs without a physical plan. All
 //! input is one batch. The aggregates use the same accumulators as DataFusion's operators, so both ways give the same
 //! values.
+//!
+//! This file extends `Compiler` (`short_plan.rs`), which translates a logical plan into a tree of `Node`s. `node`
+//! compiles an input, `key` compiles a grouping key, and `state` is DataFusion's session. A `Source` is the operator of
+//! a node, and `cost` the estimated number of rows that it reads. A `Computed` is a compiled expression, whose
+//! parameters are in `Run::values` during an execution. Any `None` here makes the query use a physical plan instead.
 
 use std::sync::Arc;
 

@@ -6,6 +6,12 @@
 //! The *preserved* side is the left one of a left join, and the right one of a right join. It need not be the outer
 //! input. For a left and a right value, `Sides::order` returns the outer one first. Applied again, it restores the
 //! order.
+//!
+//! This file extends `Compiler` (`short_plan.rs`), which translates a logical plan into a tree of `Node`s. `node`
+//! compiles an input, and its `cost` is the estimated number of rows that it reads. An execution (`Run`) has one list
+//! of `values`: the parameters, the results of subqueries, and then the keys that joins pass on. `value_count` is the
+//! length of that list so far, so a join reserves its places by increasing it. A *partner* is a matching row of the
+//! other side. Any `None` here makes the query use a physical plan instead.
 
 use std::sync::Arc;
 
@@ -77,6 +83,8 @@ impl Compiler<'_> {
 
     fn join_from(&mut self, join: &Join, sides: Sides, terms: &[Expr]) -> Option<(LookupJoin, u64)> {
         let (kind, preserved) = kind_of(join)?;
+        // The terms may restrict the preserved side, and in an inner join both sides. On the other side of an outer
+        // join, omitting a row would add a result row with NULL.
         let (is_left_preserved, is_right_preserved) = preserved.order(true, kind == Kind::Inner);
         let (outer_terms, mut inner_terms) = sides.order(
             if is_left_preserved { terms_of(&join.left, terms) } else { Vec::new() },
@@ -102,6 +110,7 @@ impl Compiler<'_> {
             }
             None => None,
         };
+        // Each outer row is read once, and causes one lookup of the inner side.
         let cost = outer.node.cost.saturating_mul(inner.node.cost.saturating_add(1));
         let schema = Arc::clone(join.schema.inner());
         Some((LookupJoin { outer, inner, sides, first_value, kind, preserved, filter, schema }, cost))

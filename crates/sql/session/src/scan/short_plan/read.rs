@@ -6,6 +6,12 @@
 //!
 //! A *short plan* runs a query of a few rows directly, without a physical plan of DataFusion. Its *steps* are the
 //! filters, projections, sorts and limits above a read.
+//!
+//! This file extends `Compiler` (`short_plan.rs`), which translates a logical plan into a tree of `Node`s. An execution
+//! (`Run`) has the `lsn` at which it reads, and one list of `values`. Those from the index `first_join_value` on are
+//! the keys that a join passes on, and each can be a list. A `ViewHandle` reads the rows that a materialized view or a
+//! table with a key keeps on disk. A `RangeScan` has equal values for the first *parts* (columns) of a key or an index.
+//! A `Computed` is a compiled expression.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -76,6 +82,7 @@ impl Compiler<'_> {
 
         // A range can have more rows than the conditions allow, but the lookup of one key is exact.
         let one_key = key.as_ref().filter(|key| !key.iter().any(|(_, value)| self.is_from_join(value)));
+        // So the conditions that give that one key need not be tested again, and the steps omit them.
         let is_applied = |condition: &Expr| {
             one_key.into_iter().flatten().any(|(field, value)| required_value(condition, field) == Some(*value))
         };

@@ -11,6 +11,12 @@
 //! - An *annotation* is a statement that sets a grant, a comment or an option of a definition.
 //! - `Managed` records which parts of a definition the project has declared, so that a later run can remove them.
 //! - `implied` parses a statement that the project needs, but does not contain.
+//!
+//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `changes` is the report for the user.
+//! `declared` collects what the statements so far have declared, `replaced` the names of the definitions that got
+//! another statement, and `surplus_columns` the columns to drop at the end. `execute` runs a statement in the open
+//! transaction, whose changes are listed in `transaction.pending`. `end_stage` commits it and begins the next, and
+//! `execute_alone` commits it and runs a statement outside any transaction. In a dry run, these two do nothing.
 
 use std::collections::BTreeSet;
 
@@ -249,6 +255,9 @@ impl Deployment<'_> {
             )?;
         }
 
+        // Each pass makes the next `ALTER TABLE` action that brings the table closer to its statement. An action that
+        // is needed twice has not helped, and would repeat forever. Surplus columns are dropped only after the views
+        // have been replaced, because the old ones can read them.
         let mut done = BTreeSet::new();
         loop {
             let definitions = self.session.state.definitions();

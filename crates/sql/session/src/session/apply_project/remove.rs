@@ -18,6 +18,12 @@
 //! A dry run cannot create sources or topics, so it must skip the statements that need them. These are in `postponed`.
 //! `end_stage` commits, and `execute_alone` runs a statement outside any transaction. A dry run does neither. `implied`
 //! parses a statement that the project needs, but does not contain.
+//!
+//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `declared` has a `Managed` for each
+//! definition, with what this run declares. `changes` is the report for the user, and `surplus_columns` are the columns
+//! that the statements of their tables no longer have. `execute` runs a statement in the open transaction. The *parts*
+//! of a definition are its indexes, grants, comments and options. A *dry run* does everything in one transaction, and
+//! rolls it back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

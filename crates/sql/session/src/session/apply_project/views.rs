@@ -7,6 +7,12 @@
 //! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. A view with the option `refresh` is *on
 //! a schedule*: it runs its whole query periodically, instead of following its inputs. `Managed` says which parts of a
 //! definition the project has declared in its last run.
+//!
+//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `execute` runs a statement in the open
+//! transaction, `execute_as` runs a changed form of it, and `take_back` undoes the last changes. `end_stage` commits,
+//! except in a *dry run*, which is rolled back at its end. `declared` has what the project declares, `replaced` the
+//! definitions that got another statement in this run, and `changes` is the report for the user. `implied` parses a
+//! statement that we generate.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +45,8 @@ impl Deployment<'_> {
     ) -> Result<(), SqlError> {
         let definitions = self.session.state.definitions();
         let is_scheduled = view.options.contains_key(REFRESH_OPTION);
+        // The statement of a view on a schedule runs its whole query, so an unchanged one is recognized by its text,
+        // and is not run. For the same reason, a dry run creates such a view `WITH NO DATA`.
         if is_scheduled && existing.is_some_and(|old| has_same_words(&definitions.shown(old, &[]), &statement.text)) {
             return Ok(());
         }
