@@ -3,6 +3,11 @@
 //!
 //! The session needs this before the statement runs. A read-only transaction refuses all that write. And a request with
 //! several statements must not combine one that no rollback can undo with other changes.
+//!
+//! This file extends `Statement`, one parsed statement, whose `kind` is its syntax tree. `Kind::Shaped` is a `SELECT`
+//! that is known by its text without constants, and `Kind::Nothing` is accepted without doing anything. A *source*
+//! copies data from another system, a *sink* sends data to one, and a *project* is a folder of statements that is
+//! deployed as a whole.
 
 use std::collections::BTreeMap;
 

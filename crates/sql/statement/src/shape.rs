@@ -6,6 +6,10 @@
 //!
 //! A mistake here cannot change the meaning of a query. A constant may differ between two texts only if [`Shape::find`] has
 //! confirmed it in the syntax tree of the first one. All other bytes of the two statements are equal.
+//!
+//! This file also extends `Statement`, one statement of a query text. Its `kind` is the syntax tree, or `Kind::Shaped`
+//! for a query with a shape. `offset` is its position in the whole text, for errors, and `normalized` is its text
+//! without constants, under which statistics are collected.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};

@@ -284,7 +284,9 @@ impl ScannedRanges {
 impl Covered {
     /// Whether no record was removed since the chunk was written, other than by a trim.
     fn matches(&self, form: &StoredForm) -> bool {
-        // The number of rejected records is known only for the whole chunk.
+        // A chunk normally stays valid until retention has removed all its offsets. But the number of its *rejected*
+        // records, which do not fit the table, is known only for the whole chunk. So a chunk with such records is
+        // invalid as soon as its first offset is removed.
         let first_needed = if self.rejected > 0 { self.offsets.start.next() } else { self.offsets.end };
         form.start < first_needed
             && form.known_from <= self.offsets.start.max(form.start)

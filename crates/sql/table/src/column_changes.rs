@@ -4,6 +4,12 @@
 //! `int` to `bigint`, and most cases of `DROP COLUMN` need not change its bytes. For such a migration,
 //! [`ColumnChanges::between`] lists the changes, and the stored table only replaces its description. For any other,
 //! such as a new primary key or a change from `int` to `text`, it returns `None`, and all rows are written again.
+//!
+//! In a `TableDefinition` (`definition.rs`), the `origin` of a column says from which part of a record it is read: a
+//! path in the value, or for a table that a source copies (`Captured`), a column of the original table.
+//! `keeps_values_of` is true if a column can use the stored values of its earlier version. The `MISSING` value of a
+//! column is what it has in the rows from before it was added. `dropped_fields` are the fields that dropped columns
+//! have read.
 
 use daybook_format::{JsonPath, PathStep};
 use daybook_types::ColumnId;

@@ -7,6 +7,10 @@
 //!
 //! If a value does not fit, the builder appends NULL and returns the reason. So all columns keep the same length, and
 //! the decoder (`table.rs`) decides what becomes of the row.
+//!
+//! A `Slot` has the kind of a JSON value and its position in the text. `Kind::Plain` is a string without escapes. A
+//! `Measure` is the kind of time that a number stands for, and its `is_plausible` rejects numbers that are out of range
+//! for it. `NUMERIC` is our binary encoding of a `numeric` without a declared precision.
 
 use std::borrow::Cow;
 use std::sync::Arc;

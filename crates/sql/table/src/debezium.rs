@@ -8,6 +8,11 @@
 //! The schema of Kafka Connect gives types that JSON cannot show, such as a decimal in base64 or a time in
 //! microseconds. Without a schema, numbers are read as in other tables: a time in the unit of its column, and a decimal
 //! by its digits.
+//!
+//! The list of slots has one for each column in the new row, then one for each column in the old row, and then those
+//! that the constants below name. `WantedPaths` maps JSON paths to slots, and `add_kind` is for the slots of which the
+//! kind of value matters, such as object or null. A `Cell` is one value before it is converted to the type of its
+//! column. A table is *captured* if one of Daybook's own sources writes its events.
 
 use daybook_format::json::{self, Kind, Slot, WantedPaths};
 use daybook_format::{JsonPath, PathStep, Placeholder};

@@ -11,6 +11,12 @@
 //! A round works at one *cut*, which has the end of each partition and its open Kafka transactions at one LSN. Chunks
 //! are written only below `stable_end`, the offset before which all transactions have ended. Each chunk stores a
 //! `Covered`, which describes its records, so that a reader can tell whether the chunk is still valid.
+//!
+//! `TopicChunks` (`chunks.rs`) has the `set` of chunks of the relation, the `relation` that decodes its records, and
+//! the handle of the log (`shard`). Its `current` returns the chunks that are still valid. `is_ahead_of` is true after
+//! a restart, until the member has caught up with its chunks. `is_immediate` is set only in tests. In a `StoredForm`,
+//! `start` is the first offset that the partition still has, and `known_from` the first one for which the list of
+//! rewritten segments is complete.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -167,6 +173,8 @@ impl Target<'_> {
     /// Writes a chunk for the first of `offsets`.
     fn write(&self, offsets: Range<Offset>) -> Result<(), CacheError> {
         let TopicChunks { set, shard, relation, .. } = self.chunks;
+        // The chunk stores the leader epoch of the last record. If a power failure loses the end of the log, a reader
+        // finds that record missing or with another epoch, and discards the chunk.
         let last = Offset(self.cut.end.0 - 1);
         let last_epoch = shard.epoch_at(self.id, last).map_err(CacheError::of_source)?;
         let mut decoder = relation.decoder(shard).map_err(CacheError::of_source)?;
@@ -177,6 +185,8 @@ impl Target<'_> {
         let mut has_missed = false;
         let rows_max = set.chunk_rows() as u64;
         let mut next = offsets.start;
+        // Offsets can lack records, so one read can give too few rows. Reading continues until the chunk is three
+        // quarters full.
         for _ in 0..READS_MAX {
             let end = offsets.end.min(next.plus((rows_max - counts.read) as i64));
             let mut visible = shard.visible_in(self.id, next..end, self.cut);

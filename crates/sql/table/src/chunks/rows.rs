@@ -7,6 +7,12 @@
 //!
 //! Views and sinks must report each invalid record, and each offset that was removed before they read it. A chunk does
 //! not list these, so only the chunks that have neither are used.
+//!
+//! This file extends `TopicChunks` (`chunks.rs`), the cached chunks of one relation over one topic. `begin_read` marks
+//! them as needed, and `usable` returns those that are still valid for a partition. To decide that, it needs the `form`
+//! of the partition, which says what retention and compaction have removed. `divide` splits a range of offsets at the
+//! ends of the chunks that its last argument accepts. `rejected` counts the invalid records of a chunk, and
+//! `has_missed` says that some of its offsets had been removed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,6 +110,8 @@ impl ChunkReader {
             let first = index_of(self.left.start);
             let end = index_of(self.left.end);
             let count = (end - first).min(rows_max.max(1));
+            // The batch has no wanted row. If it has rows after the range, the range has ended. Otherwise all its rows
+            // are before the range, and the next batch is tried.
             if count == 0 && end < offsets.len() {
                 break;
             } else if count == 0 {

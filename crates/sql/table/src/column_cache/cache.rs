@@ -5,6 +5,12 @@
 //! If the cache is full, a new chunk can evict only those of a relation that was last scanned ten minutes before its
 //! own. With plain LRU, a scan of more rows than fit would evict each chunk before its next use. With this rule, some
 //! rows stay uncached instead, and no chunk is written again and again.
+//!
+//! An *erasure* permanently removes chosen records from a topic, so no chunk may keep their rows. The *owner* of a set
+//! is the code that knows its relation, and writes its chunks on the background thread (`worker`). A `Membership`
+//! identifies the set to which a file belongs, by the identity of its rows and a hash of their types. A `Layout` has
+//! the columns of the relation, and the *stored* types that they have in Parquet. Each chunk has a *summary* with its
+//! statistics, which stays in memory.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

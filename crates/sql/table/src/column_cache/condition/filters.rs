@@ -16,6 +16,10 @@
 //!
 //! The limits of a range are *keys*: values that were converted to a number or to bytes which sort as in SQL. A type
 //! without such a conversion "has no keys".
+//!
+//! `Condition` is defined in `condition.rs`. It is a tree of `All` (AND) and `Any` (OR) over tests of single columns.
+//! `Within` says that a column has a value in one of its `Ranges`, each of which includes both its limits. `NUMERIC` is
+//! our binary encoding of PostgreSQL's `numeric`.
 
 use std::sync::Arc;
 

@@ -9,6 +9,12 @@
 //!    % of the rows.
 //!
 //! The selection can include rows that do not match, because the plan still applies its filters.
+//!
+//! This file extends `Ranges` (`condition.rs`), the condition that one `column` has a value in one of its sorted
+//! `ranges`, or is NULL if `includes_null` is set. The limits are *keys*: values in a form that sorts as SQL does. A
+//! *point* is a range with one value. `is_rare` says that few rows are known to match. `required_ranges` are those that
+//! every matching row must satisfy, and `overlapping` omits the ranges outside the minimum and maximum of a chunk.
+//! These statistics are in the chunk's *summary*, which is in memory.
 
 use datafusion::arrow::array::{Array, ArrowPrimitiveType, AsArray, BooleanBufferBuilder};
 use datafusion::arrow::buffer::BooleanBuffer;
@@ -44,6 +50,7 @@ pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<
     let mut untested = Vec::new();
     for ranges in required {
         match ranges.test_dictionary(chunk, rows.as_ref())? {
+            // Skipping rows is faster than decoding them only if few remain. A result that keeps more is not used.
             Some(passing) if passing.count_set_bits() * ROWS_PER_SELECTED_MIN <= passing.len() => {
                 rows = Some(among(rows, passing));
             }
