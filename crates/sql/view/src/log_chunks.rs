@@ -7,6 +7,11 @@
 //!
 //! Every large append-only table gets chunks. An event topic gets them only once SQL has read it, because many are
 //! never queried.
+//!
+//! `TopicChunks` is the set of chunks of one relation over one topic, and `ChunkBuilder` adds to it in the background.
+//! `scanned` has the ranges that queries have decoded. A `Cut` says where each partition ended at one LSN. A topic with
+//! `settings.streams` is an event topic, and a *scavenge* removes its deleted events from the files. Tests set
+//! `is_immediate`, and the rounds here then build no chunks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -9,6 +9,11 @@
 //!
 //! A *captured* table is one that a source copies from another database, so its columns can change without a statement.
 //! The *shape* of a view has its columns and key. Its *finality* says which of its rows can no longer change.
+//!
+//! `Names` is the trait through which the planner looks up tables, functions and types. `self.definitions` has the
+//! definitions as the query sees them, which are the stored ones for a bound view, and `planner.definitions` has the
+//! *present* ones. `Asked` collects what the planner has looked up so far. A *replacement* is a new state of a view
+//! that is built under a temporary name, and `future_name` is the name that it will get.
 
 mod bound_columns;
 

@@ -9,6 +9,9 @@
 //! a placeholder, or a total that lacks a row.
 //!
 //! A `Period` has such a description, and the range of LSNs in which those rows were wrong.
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to one table or view. Its `shared` is the relation itself, and its
+//! `needed` is the `NeededRows` of this file. A `RowSelection` is the set of keys that a subscription follows.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -8,6 +8,14 @@
 //!
 //! A member also copies a relation that was newly placed on it, or whose input would take long to read. The copy is
 //! written to a staging directory, and replaces the old state only when it is complete.
+//!
+//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
+//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
+//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `origin.topics`
+//! are the topics from which the state is computed. `rest(state, pause)` reports that state, sleeps, and returns true
+//! if the relation is asked to stop. A `ViewReport` is what a member tells the others about its copy: `is_live` means
+//! readable, and the `fingerprint` is a hash of the plan. Only *voters* vote in Raft; a *serving* member only answers
+//! queries, and a *standby* is in a second region.
 
 use std::fs;
 use std::path::Path;
@@ -160,7 +168,7 @@ impl RunContext {
             return Err("that member no longer has the view".into());
         }
         begin_history(&staging.join(&name))?;
-        // A backup may just have opened the old state.
+        // A backup may just have opened the old state. Opening it here only tests that its lock is free.
         if let Err(error @ TablesError::Locked { .. }) = Tables::open(&self.dir, TablesOptions::default()) {
             return Err(error.into());
         }

@@ -12,6 +12,11 @@
 //! A *standby* is a member in a second region, and a *serving* member only answers queries; neither votes. A
 //! *replacement* is a new state of a view that is built under a temporary name, and its `future_name` is that of the
 //! view.
+//!
+//! A *stored relation* is a materialized view or a table with a key. Its `Binding` is stored with its definition, and
+//! names its inputs and its *state*, which is the directory of its data. A table with an `own_topic` is written by SQL.
+//! A sink can have its *own view*, a hidden materialized view that computes its rows. A *switchover* makes the second
+//! region the primary one.
 
 mod listing;
 
@@ -275,7 +280,8 @@ pub(crate) fn can_lose_records(topic: &Topic, needs_every_record: bool) -> bool 
 }
 
 /// Whether the log may be unable to produce the state of `relation` again. That is so if one of its topics has lost or
-/// can lose needed records. For a view, it is also so if an input was deleted, or if the view was kept in an erasure.
+/// can lose needed records. For a view, it is also so if an input was deleted, or if the user has chosen to keep the
+/// view unchanged when records of its input were erased.
 fn is_irreplaceable(relation: &CatalogItem, definitions: &SqlCatalog, shard: &ShardClient) -> bool {
     let Some(binding) = binding_of(relation) else { return false };
     let catalog = shard.catalog();

@@ -6,6 +6,14 @@
 //!
 //! Only the first build of a view may find records missing that existed when the view was created. A later build would
 //! replace a result that clients have read by one from less input, so it stalls instead.
+//!
+//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
+//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
+//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `origin` has
+//! the topics from which the state is computed, and the LSN at which it was created. A relation that *stalls* stops
+//! advancing, and its queries fail with the reason. `recover_from_others` copies the state from another member, and
+//! stalls for as long as none has it. `keep_earlier_result` lets queries read the previous result during the new build,
+//! where that is safe.
 
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;

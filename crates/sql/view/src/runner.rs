@@ -20,6 +20,12 @@
 //!
 //! For example, if the disk fails during a checkpoint, the error is `Blocked`. The view reports that it is stalled,
 //! tries again every ten seconds, and resumes by itself when the disk works.
+//!
+//! `RunContext` has what outlives each `Live`, such as the plan and the directory. Its `shared` is what readers see,
+//! and `shared.kept` has the published rows. `rest(state, pause)` withdraws those rows, reports the state, sleeps, and
+//! returns true if a stop was requested. Setting `readable_from` to the applied LSN makes the next step skip to there.
+//! `interest` says which topics and periodic *ticks* wake the job. A *temporary* view belongs to one subscription, and
+//! *upstreams* are the tables and views that a view reads.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -107,6 +113,8 @@ impl Runner {
             self.context.begin_first_build();
         }
 
+        // The previous job of this state no longer needs the changes of its inputs. If the relation is new on this
+        // member, its state is copied from another one where that is faster.
         self.context.take_over_from_earlier_run()?;
         self.context.copy_arriving()?;
 
@@ -124,7 +132,8 @@ impl Runner {
                 },
                 ended => ended,
             };
-            // The result visible to readers uses the tables that are about to be reopened.
+            // The published rows keep the store open. So the arms that open it again first withdraw them, for example
+            // through `rest`.
             match ended {
                 Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
                     starts += 1;
@@ -249,6 +258,7 @@ impl Runner {
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
             }
 
+            // Which ticks the relation needs is known only after the turn, so it gets all of them meanwhile.
             *interest.ticks.lock() = Ticks::All;
             let has_more = self.take_turn(&mut live)?;
             *interest.ticks.lock() = live.needed_ticks();

@@ -11,6 +11,13 @@
 //!
 //! A *changelog* is the sink behind the option `topic` of a view. To *load* a target means to send all existing rows.
 //! The `Shape` of a query has its columns and key. An event is *hidden* once its stream is deleted or truncated.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A handle that `shows_draft()` sees the uncommitted definitions of an open transaction, and a
+//! `Draft` collects such changes. `planner.bind` plans a query with the current meaning of its names. With
+//! `keeping_events(true)`, the plan does not retract events that are hidden later. `named_input` is the table or view
+//! that the sink names instead of a query. A *handover* is the stored difference between a sink's previous input and
+//! its new one, which spares it a load.
 
 mod description;
 mod earlier_input;

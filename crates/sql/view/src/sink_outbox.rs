@@ -23,6 +23,10 @@
 //! answer for a batch that begins or ends at it.
 //!
 //! Invariant: between two marks that the view has not missed, all members have the same rows in the same order.
+//!
+//! A *checkpoint* writes the view's state, with this outbox, to its key-value store. The *storage key* of a row is its
+//! encoding in a format that sorts like its values, shortened if it is long. The *cause* of an appended event is the
+//! input event from which it was computed.
 
 mod delivery;
 

@@ -9,6 +9,13 @@
 //!
 //! `kept` is the state that the relation has published. A row is stored under its *storage key*, which is its encoded
 //! key, or the whole row if the relation has no key.
+//!
+//! `SharedView` (`shared.rs`) is what the job of one table or view shares with its readers. Its `kept` is `None` while
+//! the relation is not open. `read_at` returns that state, or a frozen copy of an earlier one, so that a query does not
+//! wait for a large step. `recent` does the same for any LSN. A `Piece` is one change in the window, whose rows can be
+//! on disk. The relation gets a new `codec` each time that it opens its store, so the codec identifies that *opening*.
+//! `refusal`, `gone` and `unreadable` only build errors: the relation is not readable now, it no longer has an LSN, or
+//! a read has failed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,6 +88,7 @@ impl SharedView {
         let Some(storage_key) = self.storage_key(&kept.codec, key)? else { return Ok(None) };
         let mut pieces = Pieces { later: self.later(kept, at, &|other| other == storage_key)?, ..Pieces::new() };
         let rows = kept.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
+        // This is a shortcut for the usual case: one row that has not changed since `at`.
         if let ([(row, 1)], true) = (&rows[..], pieces.later.is_empty()) {
             return Ok(Some(vec![kept.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
         }
@@ -111,8 +119,8 @@ impl SharedView {
         }
     }
 
-    /// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes this
-    /// run of the table, and the scan continues with its snapshot of the store.
+    /// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes
+    /// the job that maintains the table (`Stop::Close`), and the scan continues with its snapshot of the store.
     pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
         self.registration.note_scan();
         if !self.is_table || self.recent().is_some_and(|kept| kept.allows_scan(codec)) {

@@ -3,6 +3,12 @@
 //! A state can be the only copy of records that retention has removed. So backups include it, and a member that cannot
 //! compute it copies it from another one. A dump has all entries of a recent checkpoint, divided into pages
 //! (`docs/formats/pages.md`). It is read from a snapshot, so the relation continues meanwhile.
+//!
+//! A *checkpoint* is the last consistent state that a relation has written to its key-value store (`Tables`). Each
+//! entry of a dump has a *section*, which begins with the name of the relation's directory. `SharedView` (`shared.rs`)
+//! is what the job of one table or view shares with its readers. Its `kept` has the open store, or `None` if the
+//! relation is not running. In its status, `stored_offsets` has the first offset of each partition that the checkpoint
+//! lacks. A directory with the extension `REPLACED` exists while one store is being exchanged for another.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

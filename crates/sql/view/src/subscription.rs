@@ -27,6 +27,14 @@
 //!
 //! When a view is replaced, the subscription moves to the new view, and gets the difference as one change
 //! (`subscription/switch.rs`).
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a `SharedView`, which is what the job of a relation shares with
+//! its readers. Its lock `kept` has the `Published` state, or `None` while the relation is not open. That state has the
+//! latest rows (`result`), their `lsn`, and a `window` of recent changes. `is_exact` is false in the middle of a large
+//! step. `named_since()` is the LSN from which this state has had the view's name. `request(lsn)` wakes the relation so
+//! that it advances, and `stop_at(lsn)` asks it not to *skip* that LSN by combining it with later writes. A *failing
+//! row* is an input row for which the view's query raises an error, and `needed` decides whether it concerns this
+//! subscriber.
 
 mod continuation;
 mod router;
@@ -270,6 +278,7 @@ impl Subscription {
                 continue;
             }
             let taken = match self.take() {
+                // A migration closes a table and starts it again. The subscription then continues with the new job.
                 Err(_) if self.follow_latest_run()? => continue,
                 taken => taken?,
             };
@@ -286,6 +295,7 @@ impl Subscription {
             }
 
             match &self.route {
+                // Without a goal, only a change of the selected rows needs to wake the subscription.
                 Some(route) if taken == Taken::All && goal.is_none() => route.changed().await,
                 _ => self.lsn.changed().await.map_err(|_| SnapshotError::Dropped { view: self.view.name() })?,
             }

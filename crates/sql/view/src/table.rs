@@ -8,6 +8,11 @@
 //! made. When the table opens, a difference there means that the rows must be migrated or written again.
 //!
 //! Invariant: readers never get its rows while they can contain a record that an applied erasure has changed.
+//!
+//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. A
+//! *migration* is a change of the table's columns. `Tables` is the table's key-value store, and `meta` is its part for
+//! metadata. `RunError::Rewrite` makes the runner write all rows again from the stored records. A *run* is one job that
+//! maintains the table with one version of its definition.
 
 mod dropped_values;
 mod earlier_changes;

@@ -25,6 +25,12 @@
 //! For example, `report` has consumed `totals` up to LSN 99, and `totals` is replaced at LSN 100. The new `totals` has
 //! another history. If only the row `(ann, 10)` has become `(ann, 12)`, case 4 gives `report` one retraction and one
 //! insertion.
+//!
+//! An upstream is read through its `SharedView`. Its lock `kept` has the `Published` state, or `None` while the
+//! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
+//! `Piece` is one change, or a part of a large one. A `Span` names the relation that is the input of a step, and a
+//! `Feed` is that input. A `Projection` finds the columns that the plan reads in the upstream. An upstream *holds* its
+//! changes until this view has stored their effect in a checkpoint.
 
 mod consumed;
 mod feed;
@@ -96,6 +102,7 @@ impl Upstreams {
         let mut histories = histories.unwrap_or_default();
 
         let keeps_rows = !context.compiled.inputs.is_empty();
+        // The runner sets this after a value did not fit. A new id matches no history, so case 1 above cannot apply.
         let must_compare = context.must_compare_inputs.swap(false, Ordering::Relaxed);
         let open = |(number, input): (usize, &ViewInput)| {
             let table = keeps_rows.then(|| tables.table(&format!("consumed {number}"))).transpose();
@@ -178,6 +185,7 @@ impl Upstreams {
         let consumed = upstream.consumed.as_ref().filter(|_| is_compared);
         let consumed = consumed.map(|rows| Box::new(rows.scan()) as Box<dyn Iterator<Item = _>>);
 
+        // During a comparison, the consumed rows belong to no history. `end_reading` sets the new one.
         upstream.history.take_if(|_| is_compared);
         Reading { feed, codec: Arc::clone(&upstream.codec), cursor: upstream.cursor, consumed }
     }

@@ -6,6 +6,13 @@
 //!
 //! This file has the shared data and those lookups. The files in `views/` add the other methods: `lifecycle.rs` starts
 //! and stops everything, and `follow.rs` reacts to changed definitions.
+//!
+//! The *state* of a relation is its stored data, in a directory whose name a rename does not change. Its `SharedView`
+//! is what its job shares with readers, and `Planned` is its plan. A *replacement* is a new state of a view that is
+//! being built under a temporary name, and a *temporary* view belongs to one subscription. The *placement* says which
+//! members keep each relation; one that only others keep is *elsewhere*. `handovers` has the stored differences between
+//! the old and the new inputs of sinks. `log_chunks` finds the cached columnar copies (*chunks*) of topics. A *dump* is
+//! an export of states, for a backup or another member.
 
 mod cached;
 mod check;

@@ -11,6 +11,10 @@
 //! forget their watermarks.
 //!
 //! Nothing here is stored. A new holder of the lease begins with the last records, which can only delay a watermark.
+//!
+//! A `PartitionCut` has the end offset and the open transactions of a partition at one LSN, and `shard.visible` reads
+//! the records that were committed between two of them. A record is *late* if its time is before the watermark when it
+//! becomes visible. `shard.under(&lease)` proposes a command that the log refuses if the lease has ended.
 
 #[cfg(test)]
 mod tests;

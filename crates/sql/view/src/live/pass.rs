@@ -37,6 +37,17 @@
 //! `phase.is_exact()` means that the relation is at the cut of one LSN, and not in its first build or within a large
 //! step. `context.readable_from` is the first LSN at which a step may end. `repeats_steps` means that no LSN may be
 //! skipped.
+//!
+//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
+//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
+//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
+//! other threads see of the relation. `input.opened_at()` is the LSN that was applied when the relation was opened.
+//!
+//! The *links* of a relation name its inputs, sinks and indexes under one version of the definitions. `current_links`
+//! returns `None` if the definitions have changed since, and the relation then waits for new links.
+//! `links.columns.obstacle` is the reason why a column that the view reads is unusable, for example because it was
+//! dropped. `Role::Replaced { at }` means that a new state has had the view's name since the LSN `at`, so this one
+//! advances only to the LSN before it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -61,6 +72,7 @@ impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
     pub(super) fn pass(&mut self) -> Result<bool, RunError> {
         let has_moved = self.follow_inputs()?;
+        // The sink has delivered more rows than one checkpoint could remove from the store, so another one follows.
         if self.output.forget_delivered(&self.input.marks) {
             return self.checkpoint().map(|()| true);
         }
@@ -86,14 +98,17 @@ impl Live<'_> {
         }
 
         let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.context.readable_from.lock();
+        // Asking for one cut more than the limit shows whether the limit is exceeded.
         let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
         let has_marks = self.input.marks.refresh(&self.context.shared);
-        // The cuts can include an entry that has changed the definitions.
+        // The log has advanced meanwhile, so the cuts can include an entry that has changed the definitions. The links
+        // are therefore checked again after the cuts were read.
         if !has_marks || !self.context.shared.current_links().is_some_and(|current| Arc::ptr_eq(&current, &links)) {
             return Ok(false);
         }
-        // An erasure can switch to a new state only while both states advance.
+        // An erasure replaces the view by a new state, and can switch to it only while both states advance. So a view
+        // with erased rows does not wait for its sink.
         let is_erasing = self.context.shared.registration.has_erased_rows();
         let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
         if self.output.waits_for_sink(&self.input.marks, self.input.position().lsn, may_wait) {
@@ -129,7 +144,9 @@ impl Live<'_> {
                 }
                 let cut = self.input.marked_cuts(cut.lsn, self.phase).next().unwrap_or(cut);
 
-                // Only its records can change the rows of a table.
+                // Only its records can change the rows of a table. So its step skips nothing if it covers a single LSN,
+                // or if no partition has changed. A view can also change with the clock, so its step always counts as
+                // skipping.
                 let is_unchanged = |(id, to): (PartitionId, &PartitionCut)| self.input.position().partition(id) == *to;
                 let is_one_step = cut.lsn == self.input.position().lsn.next() || cut.partitions().all(is_unchanged);
                 let skips_lsns = !self.context.shared.is_table || !self.phase.is_exact() || !is_one_step;
@@ -222,6 +239,7 @@ impl Live<'_> {
             return Ok(false);
         }
 
+        // A step may end from `first` to `last`. All upstreams have got as far as `reached`.
         let (own_first, own_last) = self.own_limits(links, applied, &spans);
         let last = spans.iter().map(|span| span.last).fold(own_last.min(applied), Lsn::min);
         let readable_from = last.min(*self.context.readable_from.lock());
@@ -239,6 +257,9 @@ impl Live<'_> {
         }
 
         let from = self.input.position().lsn;
+        // Without single steps, the view skips to the first of these targets that works: the LSN from which it can
+        // repeat its steps after a restart, `first` if the changes of an upstream do not lead there, an LSN for which a
+        // reader waits, and finally `reached`.
         let Some(steps) = self.steps_up_to(&mut reached, &spans, cuts, steps_max) else {
             if let Some(lsn) = self.input.first_repeatable_lsn(self.phase).filter(|lsn| (first..=reached).contains(lsn))
                 && self.skip_to(lsn, &spans)?
@@ -255,6 +276,7 @@ impl Live<'_> {
             return Ok((!self.phase.is_exact() || from < reached) && self.skip_to(reached, &spans)?);
         };
 
+        // If an upstream cannot be read at one cut, that step is left out, and the next one counts as skipping.
         let mut has_skipped = false;
         for (taken, cut) in steps.iter().enumerate() {
             if self.context.is_stopping() || self.should_combine(steps.len() - taken) {
@@ -269,7 +291,8 @@ impl Live<'_> {
             self.follow_clock(reached.next())?;
             self.publish_progress(reached);
         }
-        // After the last LSN of a replaced view, its successor can be read at once.
+        // True gives the view another turn at once. That is needed if this pass had to end before `applied`, for
+        // example at the last LSN of a replaced upstream, whose successor can be read next.
         Ok(self.input.position().lsn > from && (!steps.is_empty() || last < applied))
     }
 
@@ -382,7 +405,9 @@ impl Live<'_> {
         Ok(true)
     }
 
-    /// Takes a step at each LSN before `end` at which a row is due. The inputs must not change before `end`.
+    /// Takes a step at each LSN before `end` at which a row is *due*: the clock of the log makes it enter or leave the
+    /// result, as with `WHERE time > now() - interval '1 hour'`. If there are too many such steps, the rest are
+    /// combined. The inputs must not change before `end`.
     fn follow_clock(&mut self, end: Lsn) -> Result<(), RunError> {
         let shard = &self.context.shard;
         for steps in 0.. {

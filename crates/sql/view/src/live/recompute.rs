@@ -8,6 +8,16 @@
 //!    beginning.
 //! 2. It empties its operators.
 //! 3. One step retracts all rows of the result, and reads all rows of the inputs. Equal rows cancel.
+//!
+//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
+//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
+//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
+//! other threads see of the relation.
+//!
+//! A `Cut` says where each partition ended at one LSN. Each `Span` names a table or view that this view reads (an
+//! *upstream*), and a *feed* has its rows for one step. `phase.is_exact()` means that the result is that of one LSN.
+//! `FailingRows` stores the input rows for which the query has raised an error. `has_outbox` marks the view of a sink
+//! that appends, and `origin.lsn` is where the state of the view was created.
 
 use daybook_dataflow::ZBatch;
 use daybook_handle::Cut;
@@ -33,7 +43,8 @@ impl Live<'_> {
         let catalog = context.shard.catalog();
         let erasures = context.shard.erasures();
 
-        // The files of a store keep removed values, so an erasure needs a new one.
+        // The files of a key-value store keep removed values for some time. If an input has had an erasure of personal
+        // data, the view therefore needs a new store, and cannot be recomputed in this one.
         let mut topics = inputs.iter().flat_map(|input| input.topics(&catalog).unwrap_or_default());
         let has_erased_input = topics.any(|topic| erasures.last_of(topic) >= context.origin.lsn);
         let has_final_rows = context.definition.has_outbox || !context.compiled.watermarks.is_empty();
@@ -56,6 +67,7 @@ impl Live<'_> {
             self.remove_all(table)?;
         }
         self.output.replace_failures(FailingRows::open(&tables)?);
+        // `None`, because only a table has last records, and `false`, because the emptied operators have run no step.
         self.state = LiveState::open(context, tables, None, false)?;
 
         let goal = Goal { cut, skips_lsns: true };

@@ -6,6 +6,11 @@
 //! interval. Changes whose input is gone must be stored at once.
 //!
 //! A table has no operators with state. It keeps the last record of each key (`LastRecords`) instead.
+//!
+//! `RunContext` has the plan (`compiled`), the options and the client of the log (`shard`). The `RunError` tells the
+//! runner how to continue: `Rebuild` discards the state if the log can produce it again, `Blocked` retries after a
+//! pause, and `Stalled` stops the relation. A *cut* says where each partition ended at one LSN. The *scrub* is the
+//! background check of stored files.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -11,6 +11,17 @@
 //! `phase.is_exact()` means that the rows are those of one LSN, and not in the middle of a build or a large step.
 //! `Unstored::OnlyCopy` means that the input can no longer produce the unstored changes. A *hold* tells the inputs of
 //! the relation up to which LSN it has stored their changes.
+//!
+//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
+//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
+//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
+//! other threads see of the relation.
+//!
+//! The table `META` of the store has the position and the other summaries of a checkpoint. A marker file
+//! (`mark_checkpointed`) records that the directory has had a checkpoint, so a store that has lost it is not taken for
+//! a new one. `status.details()` is the status that monitoring, retention and the other members read. *Upstreams* are
+//! the tables and views that a view reads, and `held_after()` is `Some` if other views or sinks read this relation.
+//! *Chunks* are columnar copies of ranges of its rows, which speed up scans.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -160,7 +171,8 @@ impl<'a> Live<'a> {
         self.input.committed();
 
         let position = self.input.position();
-        // Any other state can lack records that another member has, so retention must not rely on it.
+        // Retention removes records once the views have stored them. A state in the middle of a build or a step can
+        // lack records that another member has, so only an exact one reports its offsets.
         if self.phase.is_exact() {
             shared.hold.set(position.lsn);
             let mut about = shared.status.details();
@@ -183,7 +195,8 @@ impl<'a> Live<'a> {
             return Ok(());
         }
 
-        // A build that stops while it loads stored rows begins again anyway.
+        // A first build that stops while it loads the rows of its upstreams cannot continue there. Its state is then
+        // useless, and may be removed to free the disk.
         let discards_state = !self.phase.was_exact() && !self.input.upstreams().can_continue();
         let admitted = self.disk.admit(self.context, self.state.tables().disk_bytes(), batch.bytes() as u64);
         admitted.map_err(|shortage| shortage.into_error(discards_state))
@@ -216,7 +229,9 @@ impl<'a> Live<'a> {
         }
 
         let options = &self.context.options;
-        // With the small limit, each batch of a new index would need a sync, and would be written to the journal first.
+        // A live relation has a smaller limit of dirty bytes than one that is being built. While it fills a new index,
+        // it uses the larger one. Otherwise each batch of the index would need a sync, and would be written to the
+        // store's journal first.
         let is_live = self.phase.is_exact() && !self.output.is_filling_index();
         let bytes_max = if is_live { options.live_dirty_bytes_max } else { options.dirty_bytes_max };
         let dirty_bytes = self.input.dirty_bytes() + self.state.dirty_bytes() + self.output.dirty_bytes();
@@ -234,6 +249,7 @@ impl<'a> Live<'a> {
     /// Evicts what is stored, starting with the largest part, until the relation fits into its share.
     pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
         let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
+        // `claim` reports the present size to the budget of all relations, and returns the share of this one.
         let bytes_max = self.context.memory.claim(self.memory_bytes());
         // A range that loses its chunks is expensive to write again, so the other parts are evicted first.
         self.output.maintain_chunks(bytes_max / 2);

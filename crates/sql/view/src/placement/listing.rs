@@ -7,6 +7,10 @@
 //! A report names each relation by its *state*, which is the name of its directory. Its `Presence` is `Kept` when the
 //! copy is complete, and `HandedOver` when a leaving copy gets no new queries. A *label* is the value of the option
 //! `members`. Temporary replacements (`future_name`) and the internal views of sinks are not listed.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. `Placement` (`placement.rs`) is computed from the definitions: `includes` says whether a
+//! member should have one, and `assignment` gives the reason.
 
 use std::collections::BTreeMap;
 

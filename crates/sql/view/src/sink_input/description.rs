@@ -4,6 +4,11 @@
 //! it is required, its type in the database from which a source copies (*captures*) it, and the value that older rows
 //! have in a new column. This file takes these facts from the definitions. It also counts the rows that a sink cannot
 //! get, because their key is unreadable.
+//!
+//! A `CatalogItem` is one parsed definition. `item.captured()` is set if a source copies the table. After a migration
+//! adds a column, that source must first copy its values, and `values_from` is the LSN at which it has finished.
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view, and `kept` has the state that the relation has
+//! published.
 
 use std::sync::Arc;
 

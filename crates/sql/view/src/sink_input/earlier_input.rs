@@ -6,6 +6,12 @@
 //!
 //! A `Piece` is one change, or a part of a large one. `subject.at` is the LSN of the switch. `common_columns` is set if
 //! the two relations have different columns; only those were then compared.
+//!
+//! `KeyedView` (`keyed_view.rs`) gives a sink the changed keys of a table or view, and the rows of those keys. Its
+//! `view` is the handle of that relation, and `keys` has the columns of the sink's key. `continues_earlier_input` is
+//! true while its position is in the old relation. It returns all steps before `successors_from` as one. An *identity*
+//! is a hash that the sink stores with its position, to notice that its input now has other rows. `summary.end` is the
+//! LSN at which the changes of the handover end.
 
 use std::sync::Arc;
 

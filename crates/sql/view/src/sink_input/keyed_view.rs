@@ -28,6 +28,17 @@
 //! - A *captured* table is copied by a source. After a migration, a column can lack its values for some time.
 //! - A row is *unfit* if a value does not fit its column. The sink sets such rows aside (*parks* them).
 //! - The *value for older rows* is what a new column has in the rows that existed before it, usually its default.
+//!
+//! `self.view.shared` is what the job of the relation shares with its readers. Its lock `kept` has the `Published`
+//! state, or `None` while the relation is not open. That state has the latest rows (`result`), their `lsn`, and a
+//! `window` of recent changes. `window.pieces_after(lsn)` fails if that LSN is too old or was *skipped*, which means
+//! that one step has combined it with later writes. `named_since()` is the LSN from which this state has had the view's
+//! name. `refusal`, `gone` and `unreadable` only build errors: the relation is not readable now, it no longer has an
+//! LSN, or a read has failed.
+//!
+//! `RowKeys` has the columns of the sink's key. With `counts_rows()`, equal rows are counted instead of being one row.
+//! A *failing row* is an input row for which the query of a view raises an error. `check_failure` and `unfit_keys` are
+//! in `unfit_rows.rs`, and `earlier_changes` is in `earlier_input.rs`.
 
 use std::sync::Arc;
 
@@ -242,7 +253,8 @@ impl KeyedView {
             return true;
         }
 
-        // The table was behind the sink when it checked its rows. That is usual after a crash.
+        // The migration has checked only the rows up to `checked_at`, and the sink had read further, which is usual
+        // after a crash. So the changes in between are checked here.
         let Ok(later) = kept.window.pieces_after(checked_at) else { return false };
         let unchecked = Vec::from_iter(later.take_while(|piece| piece.lsn <= lsn));
         drop(guard);
@@ -350,7 +362,8 @@ impl KeyedView {
             ChangedKeys {
                 lsn: end,
                 keys: HashMap::new(),
-                // The caller can add keys to the last step.
+                // If a step is a single change, its rows can be taken from that change without a lookup. The last step
+                // is excluded, because the caller can add keys to it that the change does not have.
                 only_change: unread.first().filter(|_| has_new_rows && unread.len() == 1 && end < lsn).cloned(),
                 has_steps: !unread.is_empty(),
                 unread: unread.into_iter(),
@@ -475,6 +488,8 @@ impl KeyedView {
         Ok(found)
     }
 
+    /// Undoes the `later` changes in the `found` rows, and picks one row for each key. `deleted` has a row for each key
+    /// whose other columns are NULL, which is used if the key has no row.
     fn assemble(
         &self,
         keys: &[RowKey],
@@ -503,6 +518,7 @@ impl KeyedView {
 
         let rows = Vec::from_iter(rows.iter().filter(|(_, count)| **count > 0));
         let present = self.codec.decode(rows.iter().map(|(row, _)| &***row))?;
+        // Each pair is an argument of `interleave`: 0 selects a row of `deleted`, and 1 a row of `present`.
         let mut picked = Vec::from_iter((0..counts.len()).map(|key| (0, key)));
         for (row, key) in self.keys.of(&present)?.iter().enumerate() {
             let Some(&key) = wanted.get(&**key) else { continue };
@@ -527,7 +543,8 @@ impl KeyedView {
         if let Role::Replaced { at, .. } = shared.links().role {
             return Err(shared.replaced(at));
         }
-        // A load before the LSN of an erasure could not continue with the later changes.
+        // An erasure removes rows from the retained changes too. A load before its LSN could not continue with the
+        // later changes, so the relation counts as not readable until it has passed that LSN.
         let kept = kept.filter(|kept| kept.window.erased_at <= kept.lsn);
         shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
     }

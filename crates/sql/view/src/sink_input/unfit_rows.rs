@@ -8,6 +8,16 @@
 //! The relation describes wrong rows by *periods*. Each has some known values, such as `shop = 7`, and the range of
 //! LSNs in which the rows with those values were wrong. A *failing row* is one for which the query of a view raises an
 //! error.
+//!
+//! `KeyedView` (`keyed_view.rs`) gives a sink the changed keys of a table or view, and the rows of those keys. Its
+//! `view` is the handle of that relation, and `keys` has the columns of the sink's key. `KeyRows` is the result of a
+//! lookup: one row for each key, with the count 0 if the key has none. A *changelog* is the sink that writes each
+//! change of a view to a topic.
+//!
+//! `failure_periods(lsns, only_new, None)` returns the periods that overlap `lsns`, where `None` stands for all
+//! columns. With `only_new`, it omits the current periods that began earlier. `unfit_periods` does the same for a
+//! table, and also names the column. `period.rows.key(columns)` encodes the known values of these columns, and is
+//! `None` if one is unknown.
 
 use std::collections::BTreeMap;
 
@@ -45,6 +55,7 @@ impl KeyedView {
             return Err(shared.refusal(lsn.next()));
         }
 
+        // If the view's own query has failed for a row, the sink stops. It parks only rows that an input affects.
         let has_own = shared.status.failures().fails_by_own_rows(lsn);
         let periods = shared.failure_periods(lsn..=lsn, false, None);
         let knows_keys = periods.iter().all(|period| period.rows.key(self.keys.columns()).is_some());
@@ -72,6 +83,8 @@ impl KeyedView {
         Ok((0..keys.len()).filter(|row| affected.contains(&keys[*row])).map(|row| (row, OF_VIEW.to_owned())).collect())
     }
 
+    /// Finds the rows of a table that match the known values of a period, and have NULL in its column if that is
+    /// nullable.
     fn with_placeholders(&self, at: Lsn, found: &KeyRows) -> Result<BTreeMap<usize, String>, ArrowError> {
         // Most descriptions have values for the same columns, so the rows are encoded only a few times.
         let mut groups = BTreeMap::<_, HashSet<Vec<u8>>>::new();

@@ -4,6 +4,12 @@
 //! at an LSN that is called a *mark*. When the view is replaced or moves to another member, the new state must know
 //! which of its rows were added after the last delivered mark. Otherwise the sink would repeat or omit rows, so the
 //! switch waits until that is so.
+//!
+//! `SharedView` (`shared.rs`) is what the job of one table or view shares with its readers. Here it is that of the
+//! sink's view. Its lock `kept` has the published state, with the outbox and the `lsn` that it has reached, and
+//! `refusal` builds the error for a view that is not readable. `SinkMarks` is the sink's progress as the log stores it:
+//! `delivered` is the last mark whose rows are done, and `is_sending` means that the target can have a part of the next
+//! batch. The member that holds the sink's *lease* is the one that runs it.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,15 @@
 //! has lost its values or its type.
 //!
 //! Invariant: the subscriber gets a step as one change, without the rows that have existed only within it.
+//!
+//! `Subscription` (`subscription.rs`) is one subscriber's position in the changes of the relation `view`. It has
+//! fetched all changes up to the LSN `at`, and `taken` queues those that it has not returned yet. A *selection* limits
+//! it to the rows with certain keys. `route` has that selection, and an inbox into which the relation puts the matching
+//! changes. `needed` says which wrong rows make the subscription fail. `copies` counts how often the relation's state
+//! was replaced, for example by a copy from another member.
+//!
+//! `view.kept` has the `Published` state of the table. `Subscribers` is shared by all runs of a table, and knows the
+//! latest one. A `Piece` is one part of a large step. `Taken::Part` tells the caller that there is more to fetch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -80,6 +89,7 @@ impl Subscription {
             return Ok(false);
         }
 
+        // The inbox has changes with the columns of the old run, so it is emptied before the positions change.
         self.take_from_inbox()?;
         let old = Arc::clone(&self.view);
         let continuation = self.continuation.as_mut().expect("only a continuing subscription knows the latest run");
@@ -102,6 +112,7 @@ impl Subscription {
         self.needed = self.needed.moved(positions.collect());
         self.schema = nullable(&self.schema);
         self.lsn = next.lsn.subscribe();
+        // Each run counts its copies from 0.
         self.copies = 0;
         self.view = next;
         Ok(true)

@@ -3,6 +3,12 @@
 //! The new view has its own list of changes, which does not continue the old one. So the subscription first reads the
 //! old view up to the LSN before the switch. It then compares its rows in the two views, and delivers the difference as
 //! one change. If the columns differ, the subscription ends with an error.
+//!
+//! `Subscription` (`subscription.rs`) is one subscriber's position in the changes of the relation `view`. It has
+//! fetched all changes up to the LSN `at`, and `taken` queues those that it has not returned yet. A *selection* limits
+//! it to the rows with certain keys. `Role::Replaced { at, successor }` in the `links` of a view says that `successor`
+//! has had its name since the LSN `at`. A replaced view stays readable for `REPLACED_KEPT`, so a longer wait for the
+//! new one would be useless.
 
 use std::sync::Arc;
 
@@ -46,6 +52,7 @@ impl Subscription {
 
         new.wait(at, REPLACED_KEPT).await?;
         let new_rows = |lsn: Lsn| SelectedRows::read(&new, lsn, self.selection()).map(|rows| (lsn, rows));
+        // The new view can have passed `at` within one step. The difference then leads to its latest rows.
         let (lsn, first) = new_rows(at).or_else(|_| new_rows(new.latest()))?;
         let batch = between(schema, self.rows(self.at)?, [first, new_rows(lsn)?.1]);
         let batch = batch.map_err(|error| self.view.unreadable(error))?;
@@ -59,6 +66,8 @@ impl Subscription {
     }
 }
 
+/// The change that turns the `old` rows into the new ones. `difference` reads the new rows twice, so `new` has two
+/// readers of the same rows.
 fn between(schema: SchemaRef, old: SelectedRows, new: [SelectedRows; 2]) -> Result<ZBatch, RunError> {
     let codec = RowCodec::new(schema, None).map_err(cannot_encode)?;
     let read = |rows: Result<RecordBatch, SnapshotError>| rows.map_err(|error| RunError::Blocked(error.to_string()));

@@ -9,6 +9,10 @@
 //! The recent changes (the *window*) serve queries of earlier LSNs. *Held* changes are older, and are kept only for the
 //! views and sinks that are behind. A *piece* is one change, or a part of a large one. `Shortened` records for the user
 //! when and why the history was cut short.
+//!
+//! `Tables` is the key-value store of one table, and `ResultRows` has its rows. A `RowCodec` converts rows between
+//! Arrow and their stored bytes. A `ZBatch` has rows with weights, where a negative weight removes a row.
+//! `phase.is_exact()` means that the old store was not closed in the middle of a step.
 
 use std::sync::Arc;
 
@@ -98,6 +102,7 @@ impl CommonColumns {
 
     /// Whether the new rows equal those in `old`.
     pub fn equals(&mut self, old: &Tables) -> Result<bool, RunError> {
+        // The size `u64::MAX` with no memory keeps the rows on disk, so they are only scanned. Their count is not used.
         let result = ResultRows::open(old.table(RESULT).map_err(state_failed)?, &self.old, 0, u64::MAX, 0)
             .map_err(state_failed)?;
         let mut entries = result.stored_rest().into_iter().flatten().peekable();

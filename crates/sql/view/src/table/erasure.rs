@@ -9,6 +9,15 @@
 //! 3. In a compacted topic, the tombstones of the keys directly follow the erased records.
 //!
 //! Only if a hash remains unknown, it hashes all its keys. The result is the same in either case.
+//!
+//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. It has
+//! one `ErasureRule` for each topic. A rule's `hashes` are those of the selected keys, and its `ends` are the end
+//! offsets of the partitions at that time. A rule with `fields` only sets these to null, and one with `letters_of`
+//! selects dead letters. The *history* of a table is its list of recent changes.
+//!
+//! `RunContext` (`run_context.rs`) has the table's plan (`compiled`), the client of the log (`shard`), and what other
+//! threads share with it (`shared`). `LastRecords` has the last record of each key, from which the rows are made.
+//! `RunError::Rewrite` makes the runner write the whole table again, which is slower, but works for every erasure.
 
 use std::collections::BTreeSet;
 

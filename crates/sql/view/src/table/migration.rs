@@ -9,6 +9,16 @@
 //! how a version of the table turns records into rows; sinks compare it. A column gets a new *history* id if the
 //! earlier changes lack its values. `RunError::Rewrite` writes the rows again from the stored records, and `Rebuild`
 //! from the topic.
+//!
+//! `RunContext` (`run_context.rs`) has what the table's job was started with: the new definition in `compiled.table()`,
+//! and its `CREATE TABLE` text in `definition.select`. `Tables` is the table's key-value store, and its *checkpoint* is
+//! the state that was last written there. `ColumnChanges` has, for each new column, its earlier position or `None`.
+//! `StoredTable` (`table.rs`) is the table's part of the published state. Its `has_had_unread_values` means that a
+//! record has had an undeclared field or an invalid value, so that other columns could make another row from it.
+//!
+//! A column is *captured* if a source copies it from another database. `identity.dropped_values` starts the removal of
+//! a dropped column's values in the background, and `forgotten_fields` remembers which captured columns have lost their
+//! values in that way.
 
 use std::sync::Arc;
 

@@ -9,6 +9,13 @@
 //!
 //! `TableIdentity` says what the stored rows were made from: `erased` is the last erasure that they reflect, and
 //! `cleaned` the last one whose bytes have left the files. Its `history` is the id of the table's sequence of changes.
+//!
+//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
+//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
+//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `Tables` is a
+//! key-value store, in which `LastRecords` has the last record of each key and `ResultRows` the rows. Its table `META`
+//! has the *checkpoint*: the position in the log and the `progress`. `phase.was_exact()` means that the first build has
+//! finished. `Shortened` tells the user when and why earlier versions of rows were discarded.
 
 use std::fs::{self, File};
 use std::io;
@@ -100,6 +107,7 @@ impl RunContext {
         let mut new = Rewritten {
             context: self,
             records: open_records(table, &self.definition.select, identity.topic, &self.shard, &tables)?,
+            // The new store is empty, so its count and its sizes are 0.
             result: ResultRows::open(tables.table(RESULT).map_err(state_failed)?, &codec, 0, 0, 0)
                 .map_err(state_failed)?,
             codec,
@@ -115,7 +123,8 @@ impl RunContext {
         let old_table = TableDefinition::parse(&identity.statement).map_err(|error| relation_failed(error.into()))?;
         let old_records = open_records(&old_table, &identity.statement, identity.topic, &self.shard, &old)?;
         let mut keys = old_records.keys();
-        // An erasure that was applied in place can still have deleted keys to replace.
+        // An erasure that was applied in place has removed its rows, but can still have deleted keys to replace in the
+        // files. So the erasures are applied unless the files are clean too.
         let erasures = (erased > identity.cleaned).then_some(&*erasures);
         while let Some((changes, rejected)) =
             new.records.copy_keys(&old_records, &mut keys, erasures).map_err(relation_failed)?
@@ -224,6 +233,8 @@ impl Rewritten<'_> {
     ) -> Result<(), RunError> {
         let mut batch = TablesBatch::default();
         let meta = self.tables.table(META).map_err(state_failed)?;
+        // The old metadata is copied, except what describes the old files or changes, and failures that can quote
+        // erased values.
         for entry in old.table(META).map_err(state_failed)?.scan(&[]) {
             let (key, value) = entry.map_err(lost)?;
             let has_erased_values = is_erased && key == FAILURES;

@@ -5,6 +5,13 @@
 //! begins with the change that adds its row, and ends with the one that removes it. A row that no retained change has
 //! added has no known start. For example, if LSN 100 changes `(7, 'new')` to `(7, 'paid')`, the first version ends at
 //! LSN 100, and the second begins there and has no end.
+//!
+//! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `SharedView`, which
+//! the table's job shares with its readers. Its lock `kept` has the `Published` state, or `None` while the relation is
+//! not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A `Piece` is one
+//! of those changes, whose rows can be on disk. `rows.needed` makes the read fail if a value that the query needs has
+//! not fitted its column in any of the versions. `has_same_rows` is false if the caller's transaction has altered the
+//! table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,6 +72,8 @@ impl TableHandle {
             Some(keys) => Box::new(self.lookup(at, keys)?.into_iter().map(Ok)),
             None => Box::new(self.rows.scan(at)?),
         };
+        // The table gets a new codec whenever it opens its store. If that has happened since the changes were listed,
+        // they may not belong to these rows.
         if !table.is_opened_with(&codec) {
             return Err(table.refusal(at));
         }

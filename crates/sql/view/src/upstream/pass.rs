@@ -8,6 +8,12 @@
 //! `kept.window` has the recent changes of an upstream, and `pieces_after(lsn)` fails if that LSN was skipped or is too
 //! old. `upstream.followed` is the relation that the last step has read. It differs from the one in `links` after a
 //! replacement.
+//!
+//! `Upstreams` (`upstream.rs`) has one `Upstream` in `all` for each input. Its `cursor` says how far the view has
+//! *consumed* that input, which means passed its changes to the operators. `awaited` is the last LSN at which all were
+//! asked to stop. The `Links` of the view name its inputs under the current definitions, and `link.since` is the first
+//! LSN at which one is the input. `kept` is the state that an upstream has published, and `kept.is_exact` is false in
+//! the middle of a step.
 
 use std::sync::Arc;
 
@@ -54,7 +60,8 @@ impl Upstreams {
             return reached;
         }
 
-        // Inputs that are behind skip different LSNs, unless they are asked to end a step at the same one.
+        // Inputs that are behind skip different LSNs, unless they are asked to end a step at the same one. A new LSN is
+        // requested only when all have reached the previous one, so that the target does not keep moving.
         if (self.awaited..last).contains(&reached) {
             self.awaited = last;
             spans.iter().for_each(|span| span.view.stop_at(last));

@@ -3,6 +3,11 @@
 //! The query is planned and compiled to operators, so a statement that cannot be maintained incrementally fails at once
 //! with the reason. The result includes the *binding*, which is stored with the statement. It records what the names in
 //! the query mean now and in which order the joins run, so that all members later compute the same plan.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A `Shape` has the columns, the key and the inputs of a plan. `view.topic` is the topic to
+//! which the view writes its changes, if any. A table with an `own_topic` is written by SQL, and its `created` is
+//! `UNCOMMITTED` while its transaction is open.
 
 use std::sync::Arc;
 

@@ -10,6 +10,12 @@
 //!
 //! Only the leader proposes the changes that a round finds necessary. Nothing here is stored. Each round derives the
 //! remaining work from the erasures and the definitions, so any leader can continue it.
+//!
+//! `Views` (`views.rs`) is the handle to all tables and views of this member, and `Inner` is the data behind it. A
+//! `Survey` has the result of step 1. The `condition` of a view is `Outdated` if it can contain erased records, `Kept`
+//! if the user has chosen to leave them there, and otherwise `Clean`. Its `done` is the LSN up to which it has no
+//! erased record. The *state* of a view is the directory with its data. A *follow-up* is a further erasure that records
+//! that a sink or a changelog has handled an earlier one. The *column cache* has columnar copies (*chunks*) of rows.
 
 mod affected;
 mod follow_ups;
@@ -195,11 +201,13 @@ impl Views {
         if self.end_temporary_views(survey) || has_replacements || has_handovers || self.has_other_states(survey) {
             let mut is_awaited = false;
             for location in &mut locations {
+                // Each location stays at what the previous round has reported.
                 let earlier = reported.get(&location.place).or(reported.get(OTHER_STATES)).copied().unwrap_or_default();
                 is_awaited |= earlier < location.done;
                 location.done = location.done.min(earlier);
             }
             if is_awaited {
+                // A replaced view stays readable for a while. That time is shortened, because it delays the erasure.
                 self.inner.remove_replaced(&mut self.inner.running.lock(), ERASED_KEPT);
             }
         }
@@ -244,7 +252,8 @@ fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<Loc
         // An idle table would notice the erasure only at its next tick.
         table.shared.request(last);
 
-        // A table that is closed does not show which erasures it has applied.
+        // A table that is closed does not show which erasures it has applied. So it keeps the progress of the previous
+        // round, but that alone never completes its last erasure.
         let done = table.cleaned.max(reported.get(&name).copied().unwrap_or_default().min(before(last)));
         let reason = match table.shared.is_stopped() {
             true => "the table is stalled; a query of it has the reason",

@@ -38,6 +38,18 @@
 //! `replaces`. If it has a `future_name`, the view is a replacement that is being built. The *presence* of a relation
 //! says whether this member keeps it; one that is `Elsewhere` is only planned here. A *shape* has the columns and the
 //! key of a plan.
+//!
+//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
+//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
+//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
+//! readers (`shared`). `set.replaced` has the replaced views that are still readable, and `set.ending` the jobs that
+//! are removing a state. The lock `following` serializes this procedure. `run`, `end` and `stalled` (`jobs.rs`) start a
+//! job, stop one and remove its state, and register a relation that has no plan.
+//!
+//! The *placement* says which members should keep each relation. A *hold* makes a relation keep its changes until a
+//! reader has stored their effect. A *handover* is the stored difference between the old and the new input of a sink,
+//! which lets it continue without sending all rows again. A *temporary* view belongs to one subscription. `has_outbox`
+//! marks the view of a sink that appends, which keeps only the undelivered rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -352,6 +364,8 @@ impl Inner {
         }
 
         let is_new = known.is_none() && binding.origin_lsn() > self.started;
+        // A relation that arrives from other members or leaves for them has no run to continue. If it leaves, its state
+        // is removed. In both cases the next job must wait for that removal.
         let without_state = known.take_if(|known| known.shared.is_elsewhere() || presence == Presence::Elsewhere);
         let removal = without_state.and_then(|known| {
             if known.shared.is_elsewhere() {
@@ -386,6 +400,7 @@ impl Inner {
         });
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared));
         if let Some(known) = known {
+            // The next run inherits the subscriptions, the readable result and the errors before this one is closed.
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_errors_to(next));
@@ -402,7 +417,9 @@ impl Inner {
         if presence == Presence::Elsewhere {
             shared.set_state(ViewState::Elsewhere);
             shared.hold.release();
-            // A statement can copy the parked rows of its sink here, and must then record where they come from.
+            // The relation does not run here, but the names of its topics are still needed. A statement on this member
+            // can copy the rows that its sink has set aside, and must record their topics so that an erasure finds the
+            // copy.
             let catalog = self.shard.catalog();
             let inputs = planned.inputs.iter().chain(&planned.stored_tables);
             let topics = inputs.flat_map(|input| input.topics(&catalog).unwrap_or_default());
@@ -529,7 +546,9 @@ impl Set {
     pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
-        // Only other replacements read a replacement, and they must be able to stop at a mark from before their creation.
+        // `since` is the first LSN at which the reader may use this input. A replacement has no such limit. Only other
+        // replacements read it, and they must be able to end a step where their sink has ended a batch, which can be
+        // before their creation.
         let is_replacement = definitions.get(name).is_some_and(|item| item.future_name().is_some());
         let since =
             if view.is_table || is_replacement { Lsn(0) } else { known.unwrap_or(definitions.get(name)?.altered) };

@@ -6,6 +6,11 @@
 //!
 //! The `SharedView` of a relation is what its job shares with readers. An `Account` attributes memory to the relation,
 //! and can interrupt its functions. `StateStart` says when its state was created, and which job has used it before.
+//!
+//! `Inner` (`views.rs`) is the data that all tables and views of this member share, such as the `pool`, the `memory`
+//! budget and the client of the log (`shard`). It keeps one `Running` for each relation. The *state* of a relation is
+//! its directory `dir`. A *stalled* relation does not advance, and its queries fail. `Runner` (`runner.rs`) is the body
+//! of the job, and `RunContext` has all that it needs.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -8,6 +8,11 @@
 //! `Location::wanted` has the members on which a definition is placed, and `readable` those that can read its input
 //! now. A member's `Ability` is the result of its last check of a sink's target. A *standby* is a member in a second
 //! region, and cannot hold a lease.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A definition is *placed* if the option `members`, which names a *label* of members, limits
+//! where it is kept. A *changelog* writes the changes of a view to a topic. A *switchover* exchanges the roles of the
+//! two regions.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +45,8 @@ impl Views {
                 return (stored.id, Vec::from_iter(leader));
             }
 
-            // The leader has run it without taking a lease, unless it was placed from the beginning.
+            // By default the leader runs the work without taking a lease. So it counts as the holder if the definition
+            // was altered, because it may have been placed only then.
             let holder = holder.or(leader.filter(|_| stored.altered > stored.created));
             let candidates = self.candidates(&definitions.item_of(stored), holder, leader);
             let able = avoiding.and_then(|members| self.able_among(&candidates, stored.id, members));

@@ -3,6 +3,19 @@
 //! `Views::start` also starts one background task. It follows changes of the definitions and of the placement, advances
 //! watermarks, carries out erasures, and keeps the column cache current. `Views::close` lets each relation take a last
 //! checkpoint, so that the next start has nothing to repeat.
+//!
+//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
+//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
+//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
+//! readers (`shared`). `set.replaced` has the views that were just replaced, and stay readable for `REPLACED_KEPT`.
+//! `set.temporary` has the views of single subscriptions, and `set.ending` the remaining jobs. A `draft` of `None`
+//! makes a `Views` show the committed definitions, and not those of an open transaction.
+//!
+//! A *checkpoint* writes the state of a relation to its directory. The *placement* says which members of a cluster keep
+//! each relation, and `moves` carries out its changes. A *watermark* is the event time up to which a table assumes that
+//! all records have arrived; only the member with the table's *lease* advances it. An *erasure* removes a person's
+//! records from everything that was computed from them. A *handover* is the stored difference between the old and the
+//! new input of a sink. The *column cache* has columnar copies of rows for scans.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -55,6 +68,7 @@ impl Views {
         });
         let starting = Arc::clone(&inner);
         let started = tokio::task::spawn_blocking(move || {
+            // The order matters: a directory counts as orphaned if no relation uses it, so the relations start first.
             starting.prepare_dir()?;
             starting.handovers.open(&starting.options);
             starting.follow_definitions();
@@ -69,6 +83,7 @@ impl Views {
         let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
         let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
+        // All five loops run in one task, so aborting `follower` stops them together.
         let periodic = select(watermarks, select(chunks, moves));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
@@ -95,6 +110,8 @@ impl Views {
             inner.handovers.close();
             let mut set = inner.running.lock();
             set.is_closed = true;
+            // Replaced and temporary views do not continue after a restart, so their states are removed. The others
+            // keep theirs, and `stop` says whether they take a checkpoint first.
             let replaced = std::mem::take(&mut set.replaced);
             set.ending.extend(replaced.into_iter().map(|(_, old)| inner.end(old)));
 
@@ -124,6 +141,9 @@ async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definit
             following.options.column_cache.remove_dropped();
             following.handovers.remove_passed(&following.definitions.current());
         });
+        // `follow_definitions` plans the changed relations, which can take long. No relation advances past a change of
+        // the definitions until it has been checked against it. So after each further change, `continue_unchanged` at
+        // once releases the relations that it does not affect.
         let followed = loop {
             match select(&mut followed, std::pin::pin!(meanwhile.changed())).await {
                 Either::Left((followed, _)) => break followed,
@@ -133,6 +153,8 @@ async fn follow(inner: Weak<Inner>, mut definitions: watch::Receiver<Arc<Definit
         };
         drop(inner);
 
+        // The timeout repeats the round even without a change, because a round also removes the replaced views whose
+        // time has expired. The task ends if the round has panicked, or if the log is closed.
         if followed.is_err() || matches!(tokio::time::timeout(REPLACED_KEPT, definitions.changed()).await, Ok(Err(_))) {
             return;
         }

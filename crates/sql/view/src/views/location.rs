@@ -7,6 +7,13 @@
 //! A report names each relation by its *state*, which is the name of its directory, and has its `Presence` on that
 //! member: `Arriving` while it is built or catches up, then `Kept`. An unwanted one is `Leaving` while it still serves
 //! queries, then `HandedOver` until its scans have ended, and finally `Elsewhere`.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. Its `inner.running` has the running relations, and `follow_definitions` waits until they
+//! match the current definitions. `SharedView` (`shared.rs`) is what the job of one table or view shares with its
+//! readers. A member is *in sync* if its log keeps up with the leader's. A relation is *stalled* if an error has
+//! stopped it, and *irreplaceable* if the log may be unable to produce its state again. A *dump* is the export of all
+//! states for a backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -185,6 +192,7 @@ impl SharedView {
             has_failing_rows: is_live && self.failure_at(lsn).is_some(),
             omits_failing_rows,
             presence: self.presence(),
+            // A new state of the view of an appending sink reports from which batch that sink could continue with it.
             continues_at: if is_replacement { self.continues_at() } else { None },
             ..known
         }

@@ -12,6 +12,12 @@
 //! records. (A state has *missed* the records that retention removed before it read them.) If the log may be unable to
 //! produce the state again, it is *irreplaceable*, and a majority of the voters must have it too. A state that is
 //! stalled or not built yet leaves at once, unless it is irreplaceable.
+//!
+//! The *placement* says which members should keep each relation, and an `Assignment` has those of one relation. `Views`
+//! (`views.rs`) has all relations of this member. Its lock `following` keeps the definitions from being followed
+//! meanwhile, and `follow_moves` applies a new placement and removes the `released` states. A relation's
+//! `shared.report()` is what this member tells the others about it, where `is_live` means readable. `shared.kept` has
+//! its published rows, with a `window` of recent changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

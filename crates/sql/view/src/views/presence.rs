@@ -4,6 +4,13 @@
 //! yet to catch up with the others. An unwanted one that still has a state here is `Leaving`, and keeps running until
 //! `moves.rs` has handed it over and released it. Any other is `Elsewhere`. A relation also stays for as long as a view
 //! on this member reads it.
+//!
+//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
+//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
+//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
+//! readers (`shared`). `started` is the LSN that was applied when this process started. `state_of` returns the name of
+//! a relation's directory, and `with_inputs` adds all relations that the given ones read. Only a relation that has got
+//! a job has a memory `account`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -7,6 +7,12 @@
 //!
 //! The *state* of a view is its stored data, and the reports of other members name the view by its directory. A view is
 //! *elsewhere* if only other members keep it. It has *failing rows* if its query raises an error for some input rows.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. Its `inner.running` has one entry in `views` for each relation, with its plan, its directory
+//! `dir`, and what it shares with readers. `other_copies` returns the reports of the other members that keep a state.
+//! The `Binding` of a view is stored with its statement, and fixes what its names mean. Its `ViewOrigin` has the topics
+//! from which it is computed, and the LSN at which its state was created. A row is *final* if it can no longer change.
 
 use std::sync::Arc;
 

@@ -2,6 +2,11 @@
 //!
 //! A verification compares the two results to find stored rows that are wrong. The table can be larger than memory, so
 //! the last record of each key is kept in a scratch store, which is removed afterwards.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. Its counter `inner.temporary` gives each scratch directory a new name. A `Cut` says where
+//! each partition ended at one LSN, and `shard.visible` reads the committed records between two cuts. `LastRecords`
+//! keeps the last record of each key, and turns those into rows.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -48,6 +53,8 @@ impl Views {
                     check()?;
                     limit_memory(&mut last, &tables)?;
                 }
+                // These records have lost against a later one in another partition. They are taken only to free the
+                // list.
                 last.take_outranked().map_err(failed)?;
             }
         }

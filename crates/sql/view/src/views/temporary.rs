@@ -2,6 +2,12 @@
 //!
 //! A session uses one for a subscription whose query must be maintained like a view. It runs like any other view, but
 //! can include the row policies of its subscriber. It is removed with its files when the subscription ends.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. Its `inner.running` is the set of running relations, `inner.shared` creates what a view
+//! shares with its readers, and `inner.run` starts its job. The *links* of a view name the tables and views that it
+//! reads (its *upstreams*). One is *elsewhere* if only other members keep it. With `skips_errors`, the view omits the
+//! rows for which its query fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,6 +44,7 @@ impl Views {
         restrict: crate::compiled::Restrict<'_>,
         check: CheckPlan<'_>,
     ) -> Result<TemporaryView, SqlError> {
+        // An erasure after this LSN ends the view, because it can have read the erased records.
         let started = self.inner.shard.applied();
         let definitions = self.definitions();
         let (mut compiled, _) = self.planner(Arc::clone(&definitions)).bind_through(select, time_zone, restrict)?;
@@ -47,6 +54,7 @@ impl Views {
             let message = format!("this subscription cannot use the order of the enum \"{}\"", sorted.name);
             return Err(SqlError::unsupported(message).with_hint("create a materialized view, and subscribe to it"));
         }
+        // The present ends of the event topics, up to which the view omits the events that are already deleted.
         compiled.hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
         let compiled = self.with_ordered_joins(compiled, &definitions)?;
 

@@ -3,6 +3,10 @@
 //!
 //! They are looked up through the key of the relation or an index, if one begins with a selected column. Otherwise, or
 //! if there are too many rows for a lookup, the relation is scanned.
+//!
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. `index_keys()` lists its key first, and then its
+//! indexes, each with its `parts`. `RowSelection` (`selection.rs`) has the selected `keys`, grouped by their columns.
+//! Its `filter` passes to the predicate the number of the last group that a row matches, or `None`.
 
 use std::sync::Arc;
 
@@ -44,7 +48,7 @@ impl ViewHandle {
             fields.position(|field| field.name() == name && *field.data_type() == part.data_type)
         };
 
-        // Among equal ones, the last is chosen, which must be the key.
+        // `max_by_key` returns the last of equal candidates. The list is reversed so that this is the relation's key.
         let indexes = self.index_keys().into_iter().rev().map(|index| {
             let column_indexes = Vec::from_iter(index.parts.iter().map_while(column_index_of));
             (index, column_indexes)
@@ -118,7 +122,8 @@ impl RowSelection {
             let equal = column_indexes.iter().map(|column_index| Arc::clone(&values[*column_index])).collect();
             let range = KeyRange { key: &index, equal, from: None, to: None, first: None, rows_max: LOOKUP_ROWS_MAX };
             let Some(rows) = view.range(at, &range)? else { return Ok(None) };
-            // Several indexes can find the same row.
+            // Several groups can find the same row. It is kept only for the last one that it matches, so it is returned
+            // once.
             found.push(self.filter(&rows, |matched| *matched == Some(number)).map_err(failed)?);
         }
         Ok(Some(found))

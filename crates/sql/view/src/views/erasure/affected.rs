@@ -8,6 +8,12 @@
 //! A view has a *state*, with a name and the LSN of its creation (`origin`). A *replacement* is a new state that is
 //! being built under a temporary name. A topic is *derived* if a changelog or a sink writes it from other topics. A
 //! *location* is one line in the report of an erasure, such as one view.
+//!
+//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. `Views`
+//! (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is its
+//! client of the log. Its `inner.running` has the running relations with their plans. The `Binding` that is stored with
+//! a view names its state, and `results()` lists the materialized views that it reads. A table's `identity` has the
+//! last erasure that has left its rows (`erased`) and its files (`cleaned`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -161,6 +167,8 @@ impl Survey {
         let is_copying = matches!(shared.status.state(), ViewState::Copying { .. });
         let identity = shared.kept.read().as_ref().and_then(|kept| Some(kept.table.as_ref()?.identity.clone()));
         let judge = |reached: Option<Lsn>| {
+            // A closed table does not show what it has applied. If it has stored data, it is assumed to have applied
+            // nothing, and otherwise it is clean.
             let reached = reached.or_else(|| (is_copying || has_checkpoint(dir)).then_some(Lsn(0)));
             match reached.filter(|reached| last.as_ref().is_some_and(|last| *reached < last.lsn)) {
                 Some(reached) => (Condition::Outdated, reached.max(before(definition.created))),

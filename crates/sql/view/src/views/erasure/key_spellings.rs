@@ -3,6 +3,12 @@
 //! An erasure compares the bytes of keys. If it removed only `{"id":7}`, an older record with the key `{"id": 7}` would
 //! stay in the log, and become the row again. So all spellings that a table takes for one key become selectors.
 //! [`KeySearch`] has the rules.
+//!
+//! An *erasure* removes the records that its *selectors* name, here by key. `Views` (`views.rs`) is the handle to all
+//! tables with a key and materialized views of this member, and `shard()` is its client of the log. A `Survey`
+//! (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the erasures, and the tables and views of
+//! this member. `records_of` returns the last record of each key that a table stores, or `None` if the table is
+//! stalled.
 
 use bytes::Bytes;
 use daybook_handle::PartitionCut;
@@ -41,7 +47,8 @@ impl Views {
         };
 
         for (partition, cut) in self.shard().cut_of(&[id]).of_topic(id) {
-            // The records of open transactions can still commit. A compaction meanwhile must not fail the search.
+            // The records of open transactions can still commit. So this cut, which lists no open transaction and has
+            // no end, makes them visible. A compaction meanwhile must not fail the search.
             let all = PartitionCut { end: Offset(i64::MAX), open: Vec::new() };
             for chunk in self.shard().visible_in(partition, Offset(0)..cut.end, &all) {
                 search(&chunk.map_err(failed)?.records, partition)?;

@@ -23,6 +23,15 @@
 //!
 //! Each output is a *location* in the report of the erasure. Data that Daybook cannot remove, such as rows that were
 //! appended to files, is reported as out of reach.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
+//! erasures, and the tables and views of this member. The `condition` of a view is `Outdated` if it can contain erased
+//! records, `Kept` if the user has chosen to leave them there, and otherwise `Clean`. Its `done` is the LSN up to which
+//! it has no erased record, and `all_topics` includes the topics that it reads through other views. A *changelog*
+//! writes each change of a view to a topic. A sink reports the tables and columns that it has written
+//! (`WrittenLocations`), and one is *abandoned* if the sink no longer updates it. *Parked* rows are those that the
+//! target has refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,8 +104,10 @@ struct SinkReport {
 }
 
 impl Views {
-    /// What a sink or the changelog of a view has to handle, if its definition was last changed at `altered`. Returns it once in each round.
-    /// For a sink with several tables, it omits the erasures of the tables for which `is_current` is false.
+    /// Returns the erasures that a sink or the changelog of a view must handle, at most once in each round. Returns
+    /// `None` if they were found for another version of its definition than `altered`, or if the LSN up to which it has
+    /// `written` its target is too early. For a sink with several tables, it omits the erasures of the tables for which
+    /// `is_current` is false.
     pub fn take_follow_ups(
         &self,
         sink: &str,
@@ -130,6 +141,8 @@ impl Views {
             let since = output.since();
             let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
             let topics = Vec::from_iter(output.inputs.iter().copied());
+            // An output that no erasure concerns has no work. It is still listed if it reads a topic that is derived
+            // from another one, so that the report can name it if an erasure does not reach that topic.
             let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
                 if condition != Condition::Kept && output.topic.is_none() && survey.has_derived(&output.inputs) {
                     locations.push(location_report(output.location, topics, survey.erasures.last_lsn(), ""));

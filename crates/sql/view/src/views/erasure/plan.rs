@@ -6,6 +6,14 @@
 //! It also finds reasons to refuse the erasure. The main one is a view that cannot be built again without a loss,
 //! because retention has removed a part of its input. The user must then choose between `--rebuild` and `--keep`.
 //! Others are erasures that would make records invalid for a table, or let an older value of a key return.
+//!
+//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. It has
+//! one *rule* for each topic. `Views` (`views.rs`) is the handle to all tables with a key and materialized views of
+//! this member, and `shard()` is its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions,
+//! the topics (`catalog`), the erasures, and the tables and views of this member. The `condition` of a view is
+//! `Outdated` if it can contain erased records, `Kept` if the user has chosen to leave them there, and otherwise
+//! `Clean`. A *location* is one line of the report, such as a view or a sink. *Abandoned* data is in a table or column
+//! of a target that its sink no longer updates, and *parked* rows are those that a target has refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -162,6 +170,8 @@ impl Views {
         }
 
         if let Some(rule) = erasure.rules.first().filter(|_| plan.refusals.is_empty()) {
+            // The log gets only the hashes of the keys. The tables of this member get the keys themselves in memory, so
+            // that they can look up the rows instead of searching for them.
             let tables = survey.tables.values().filter(|table| table.topics.contains(&rule.topic));
             for table in tables.filter(|table| !table.shared.is_elsewhere()) {
                 table.shared.registration.add_keys_to_erase(&request.keys);

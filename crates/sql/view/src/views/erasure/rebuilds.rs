@@ -7,6 +7,14 @@
 //!
 //! Outdated views that read each other form a *group*. They are built together and switch in one entry, so that no new
 //! state reads an old one.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
+//! erasures, and the tables and views of this member. The `condition` of a view is `Outdated` if it can contain erased
+//! records, `Kept` if the user has chosen to leave them there, and otherwise `Clean`. Its `inputs` are `None` if it has
+//! no plan, and `last` is the last erasure of its topics. A `Draft` collects changes of the definitions on a copy.
+//! `expected` lists the versions of the definitions on which a proposal relies, so the log refuses it if one has
+//! changed. A view is `Elsewhere` if only other members keep it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,8 +36,8 @@ enum Next {
 }
 
 impl Views {
-    /// Adds the next changes, and returns what each outdated view waits for. It also drops the replacements that an
-    /// erasure no longer needs, and those of statements that have read erased records.
+    /// Adds the next changes of definitions to `changes`, and returns what each outdated view waits for. It also drops
+    /// the replacements that an erasure no longer needs, and those of statements that have read erased records.
     pub(super) fn rebuild_outdated(
         &self,
         survey: &Survey,
@@ -89,6 +97,7 @@ impl Views {
         let replacements = draft.replacements_for(PURPOSE);
         let names = || replacements.iter().map(|replacement| replacement.create.name.clone());
 
+        // The draft is computed again in each round. If its replacements exist already, only the switch remains.
         let created = created_at(survey, &replacements);
         needed.extend(names().filter(|_| created.is_some()));
         if let Some(reason) = group.iter().find_map(|name| self.obstacle(&survey.views[name])) {

@@ -3,6 +3,10 @@
 //!
 //! In a table with the envelope `CHANGES`, both records have the whole row. If only one of them changed, the data would
 //! stay in the other one, and a replay of the topic would bring the row back or remove an equal one.
+//!
+//! An *erasure* removes records from topics, and its *rule* for one topic selects them. `Survey` (`affected.rs`) only
+//! supplies the topics (`catalog`) and the definitions here. `has_removals()` is true for a table with that envelope,
+//! which has no key. The `key` of its decoded changes therefore stands for the whole row.
 
 use std::collections::{BTreeMap, HashSet};
 

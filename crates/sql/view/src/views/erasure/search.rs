@@ -4,6 +4,11 @@
 //! No single place has every version. Compaction removes the earlier records from the topic, and retention also the last
 //! ones. The history of the table begins later than the topic, and lacks rolled-back rows. So this reads all three: the
 //! history, the topic, and the records that only the table still stores. [`RowSearch`] decides what is selected.
+//!
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. `RowSearch` collects the keys and offsets of the selected records in `found`. The *history*
+//! of a table has the earlier versions of its rows, and `LastRecords` has the last record of each key.
+//! `handle.reach(lsn)` waits until the table has advanced to that LSN.
 
 use std::collections::BTreeMap;
 

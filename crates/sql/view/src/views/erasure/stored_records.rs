@@ -5,6 +5,11 @@
 //!
 //! A *rule* is the part of an erasure for one topic. Its *selectors* choose records, for example by key or offset. It
 //! removes them, or sets its `fields` in them to null. The `Survey` lists all tables and views of this member.
+//!
+//! `Survey` is defined in `affected.rs`. `Views` (`views.rs`) is the handle to all tables with a key and materialized
+//! views of this member, and `shard()` is its client of the log. A table's `SharedView` is what its job shares with
+//! other threads, and its `kept` is `None` while the table is not open. `LastRecords` has the last record of each key.
+//! A table is *elsewhere* if only other members keep it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,6 +74,7 @@ impl Survey {
             if starts.iter().all(|start| *start == Offset(0)) {
                 break;
             }
+            // Records that were trimmed after the table was created now exist only in its copies on other members.
             if table.is_elsewhere() && table.shard.topic_history(topic.id).trimmed > table.links().origin {
                 let message = format!(
                     "this member does not keep the rows of table \"{}\"; send the erasure to a voter",

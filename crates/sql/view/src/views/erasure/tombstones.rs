@@ -6,6 +6,12 @@
 //!
 //! Consumers first get `delete.retention.ms` to read them, as with compaction. Compaction alone is not enough, because
 //! it does not reach the end of an idle topic.
+//!
+//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. Its
+//! *rule* for a topic applies to the offsets before `ends`. A *changelog* writes each change of a view to a topic.
+//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
+//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
+//! erasures, and the tables and views of this member.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +56,7 @@ impl Views {
             } else {
                 let mut tombstones = ErasureRule::new(rule.topic, &rule.topic_name, &[Selector::Tombstones]);
                 tombstones.ends.clone_from(&rule.ends);
+                // The new erasure repeats the user's latest choice for this topic of which views to keep or rebuild.
                 let last = erasures.iter().rfind(|other| other.concerns(rule.topic)).unwrap_or(erasure);
                 proposals.push(follow_up(erasure, TOMBSTONES, last, Some(tombstones)));
             }
