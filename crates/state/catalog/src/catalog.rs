@@ -2,6 +2,11 @@
 //!
 //! Apply changes it, and every request looks up its topics in it. A reader gets a snapshot, which later changes do not
 //! affect. It has no offsets or records. It also holds the broker configs, because these are the defaults of topics.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log on every member. A *checkpoint* is the
+//! snapshot of the replicated state on disk, from which a restart continues. An *event topic* (`settings.streams`) is
+//! indexed by the keys of its records. An *internal* topic is written only by the server. A topic `is_automatic` if a
+//! client's first use has created it, and nobody has altered it since.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -130,6 +135,7 @@ impl Catalog {
         command: &AlterTopicConfigs,
         is_in_transaction: impl FnOnce() -> bool,
     ) -> Result<Arc<Topic>, TopicRefusal> {
+        // The audit topic is internal, and so cannot be altered. The only exception is setting its retention.
         let sets_retention = |(name, value): &(String, Option<String>)| {
             value.is_some() && AUDIT_RETENTION.iter().any(|(retention, _)| retention == name)
         };

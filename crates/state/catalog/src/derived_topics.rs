@@ -11,6 +11,10 @@
 //! - `Letters`: a share group has written undeliverable records here.
 //! - `SameTable`: both topics have held the rows of one table that a source copies.
 //! - `File`: `COPY TO` has exported the topic. This link names a path.
+//!
+//! An *erasure* is a command that removes selected records, usually those of one person. It has one `ErasureRule` for
+//! each topic, whose *selectors* choose records, for example by key. `Catalog` (`catalog.rs`) is the list of all
+//! topics, and `Topic::derived_from` yields each link as the name of the origin, the kind, and `read_at`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

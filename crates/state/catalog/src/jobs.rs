@@ -8,6 +8,12 @@
 //!
 //! Invariants: a move runs only while its plan is the shard's current one and is not completed. A removal runs only
 //! while its member is draining.
+//!
+//! `ShardMap` (`data_shards.rs`) is the replicated list of all data shards, and has the `jobs`. For each shard,
+//! `wanted` is the current plan, and `report` is the last message of its leader, with the actual `voters` and the
+//! generation that it has `completed`. A shard `is_formed` once any plan was completed. `standbys` are replicas without
+//! a vote in a second region, which already have the data. `last_incarnation` is the counter from which new replicas
+//! get their identities.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! As in PostgreSQL, a role is a named group that can receive rights, and can itself be a member of other roles. A user
 //! has the rights of all roles that it belongs to, directly or indirectly. A refused command changes nothing.
+//!
+//! `AccessState` (`state.rs`) has all users, roles and access rules of the cluster. Its `memberships` maps each member
+//! to its direct roles. Each change is also added to `AccessChanges`, which the next checkpoint writes to disk.
+//! `remove_rights` removes the memberships, the limits and the allowing rules of a deleted name.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +43,8 @@ impl AccessState {
         self.memberships.contains_key(name)
     }
 
-    /// The roles of which `member` is a direct or indirect member, if it also belongs to the roles among `groups`.
+    /// All roles to which `member` belongs, directly or indirectly. Each of `groups` that names a role counts as a
+    /// further direct membership.
     pub fn roles_of(&self, member: &str, groups: &[String]) -> BTreeSet<String> {
         let direct = |name: &str| self.memberships.get(name).into_iter().flatten();
         let mut ahead: Vec<&String> = direct(member).collect();

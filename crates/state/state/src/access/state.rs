@@ -4,6 +4,10 @@
 //! Sign-in and authorization read it for each request. The checks are made here, in apply, so that concurrent requests
 //! cannot together break a rule, for example by deleting the last two administrators. A refused command changes
 //! nothing.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log on every member. A *checkpoint* is the
+//! snapshot of the replicated state on disk, from which a restart continues. An *access rule* is a Kafka ACL, and a
+//! *verifier* is what SCRAM stores instead of a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //!
 //! Each item has its own key, whose first byte says what it is. Commands collect their changes in `AccessChanges`, so
 //! the next checkpoint writes only those. The SQL process gets its copy of the whole state in the same encoding.
+//!
+//! A *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
+//! not apply the whole log. `AccessState` (`state.rs`) has all these items in memory. `limits` are the resource limits
+//! of a user or role, and the `decoy_key` is the secret from which unknown users get a false salt at sign-in.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,6 +3,12 @@
 //! `crate::access` decides these commands, but knows nothing of SQL definitions or topics. This file adds the rest: a
 //! user that owns a definition cannot be deleted, the grants of a deleted user are removed, and readers are woken so
 //! that they check their permissions again. It also appends to the audit topic.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed` lists what the
+//! next *checkpoint* (a snapshot of this state on disk) must write. `derived.access` is the `AccessState` with all
+//! users, roles and rules. A *definition* is a SQL object such as a table or a sink, and has its owner and its grants.
+//! The hidden view of the sink `s` is named `(sink) s`.
 
 use std::sync::Arc;
 

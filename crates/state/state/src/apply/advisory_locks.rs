@@ -8,6 +8,9 @@
 //! Invariants:
 //! - no two holders have locks that conflict;
 //! - a holder that has ended never returns with the same `since`, so no later check succeeds for it.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log on every member. `DerivedState`
+//! (`derived.rs`) is the part of its state that other threads read, and has these locks.
 
 #[cfg(test)]
 mod tests;
@@ -76,6 +79,7 @@ impl AdvisoryLocks {
         let since = stored.as_ref().map_or(lsn, |stored| stored.since);
         if let Some(stored) = stored {
             stored.renewed_at = time;
+            // A repeated or delayed request only renews the locks. It must not bring back an older list.
             if version <= stored.version {
                 return Ok(since);
             }

@@ -10,6 +10,12 @@
 //! New marks are in memory. A checkpoint moves them into blocks in the index store. No decision of apply depends on them.
 //!
 //! Invariant: the marks of a partition ascend by offset and by LSN.
+//!
+//! A *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
+//! not apply the whole log. `ShardState` (`state.rs`) is the state machine that applies the log, and `DerivedState` is
+//! its part that readers share. `changed.step` lists the partitions that the current entry has changed, and
+//! `first_unmarked` is the first offset that it has assigned in each. A checkpoint runs its `deferred_ops` later to
+//! compute the writes to the store, and calls `on_published` when they are durable.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

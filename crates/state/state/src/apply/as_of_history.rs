@@ -15,6 +15,9 @@
 //!
 //! This file also records when each topic last lost records, because a query as of an earlier LSN could then be
 //! incomplete. `steps.rs` has the recent steps in a form that is faster to search.
+//!
+//! A *checkpoint* is the snapshot of the replicated state on disk, from which a restart continues. The `clock` of a
+//! step is the time of the log after that entry. An *event topic* is one whose keys name event streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

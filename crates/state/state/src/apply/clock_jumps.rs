@@ -4,6 +4,12 @@
 //! the data of these entries is younger than its timestamps say, and must not expire by them.
 //!
 //! The periods are in the order of the log, and only the last one can still change.
+//!
+//! Each entry of the log has a time from its leader. While the leader does not accept its system clock, it ends the
+//! entry with the command `ClockAhead`, which has that clock's time. `ShardState` (`state.rs`) applies the entries, and
+//! `DerivedState` is its part that other threads, such as retention, can read. For example, with a period from 10:00 to
+//! 12:00, a cutoff of 11:00 becomes just before 10:00, because an entry with the time 10:01 may have been written at
+//! 11:59.
 
 use daybook_command::{Command, Entry};
 use daybook_types::TimestampMs;

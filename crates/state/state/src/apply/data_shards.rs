@@ -6,6 +6,15 @@
 //!
 //! The main shard also assigns partitions (`spread`) and decides staged batches (`order`). A data shard runs the same
 //! `ShardState`, but its log only stages batches and places decisions (`replica`).
+//!
+//! The *main shard* is the Raft group of all members. `ShardState` (`apply/state.rs`) is the state machine that every
+//! member builds by applying the committed entries of the log. Its `derived` is the part that readers share, such as
+//! the `catalog` of topics. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are
+//! not known to be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last
+//! entry of its log that was ordered (`at`). A *plan* lists the members that should have a data shard, and its
+//! `generation` is 0 for a new shard. A *job* tracks one move of a replica, or the removal of a member. A *standby* is
+//! a member in a second region, with a replica of every shard. A partition is *spread* if a data shard stores its
+//! records. `last_incarnation` numbers the replicas.
 
 mod align;
 mod jobs;
@@ -162,6 +171,7 @@ impl ShardState {
                 self.derived.removals.write().of(id.topic).trimmed = at.lsn;
             }
             if !keeps_earlier {
+                // `None` trims to the end.
                 self.advance_start(at.lsn, id, None).expect("an existing partition can be trimmed to its end");
             }
         }

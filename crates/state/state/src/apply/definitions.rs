@@ -3,6 +3,14 @@
 //! Other state belongs to a definition too: the progress of a source or a sink, and the counters of identity columns.
 //! This file renames or removes it together with the definition. The changes are first made on a copy, so a refused
 //! command changes nothing and wakes no watcher.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed` lists what the
+//! next *checkpoint* (a snapshot of this state on disk) must write. `Definitions` is the set of all definitions, and
+//! checks names and dependencies. A definition's `altered` is the LSN of its last change. A command lists in `expected`
+//! the values on which it relies, so it is refused after a concurrent change. A *connector* is a source or a sink, and
+//! a *sequence* is the counter of an identity column. A *mirrored* topic is written only by its source; passing it to
+//! `None` makes it writable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

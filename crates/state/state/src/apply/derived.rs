@@ -4,6 +4,12 @@
 //! Only apply changes it, on the shard's thread. Protocols and services read it from any thread, through the shard
 //! handle. Each part has its own lock or watch channel, and apply waits while a reader holds a lock, so readers must be
 //! short. The state that only apply needs is in `state.rs`.
+//!
+//! A *shard* is one Raft group with its log, and *apply* is its state machine, which executes the committed entries. A
+//! *cut* says where the partitions ended at one LSN. A *lease* is a member's exclusive right to run a sink or similar
+//! work. An *erasure* removes selected records, and `removals` has the LSNs at which each topic last lost any. A
+//! *digest* is a hash of the state, which members compare. `rules` is the version of apply's behavior, which a cluster
+//! raises after an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

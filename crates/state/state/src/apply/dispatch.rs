@@ -5,6 +5,13 @@
 //! one arm in `apply_command`.
 //!
 //! The result must depend only on the state and the entry, because every member and every replay must compute the same.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.step` collects the
+//! partitions that the current entry has changed. `check_writer(partitions, None)` refuses a topic that only a source
+//! or SQL may write. An `ApplyError` is not a refusal: it means that this member cannot continue, for example after a
+//! failure of its disk. `derived.counters` is shared memory, through which the SQL process learns which topics have
+//! changed.
 
 use std::sync::Arc;
 
@@ -19,6 +26,8 @@ impl StateMachine for ShardState {
         self.derived.set_term(at.term);
         self.note_clock_jump(entry);
         let outcomes = self.apply_commands(at, entry)?;
+        // These complete the entry before its LSN is published. The first copies new offsets of groups to
+        // `__consumer_offsets`, so it must precede `note_step`, which records the changed partitions.
         self.publish_offsets(at, entry.time, None);
         self.forget_watermarks(&entry.commands);
         self.publish_erasures();

@@ -4,6 +4,12 @@
 //! index first checks the expected versions and the condition, using the *facts* of each record: its stream, id, type
 //! and tags. The partitions then append the batches, and the index notes their offsets. This file also builds the index
 //! when an existing topic becomes an event topic.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. Its `streams` is the index,
+//! and an *event topic* is a topic that has one. `changed.append(id)` records that a partition has grown, for the next
+//! checkpoint and for the views, and `log().wake()` wakes its waiting readers. In a nested `Result`, the outer error is
+//! a failure of the disk, and the inner one is the refusal that the proposer gets.
 
 use bytes::Bytes;
 use daybook_catalog::{TimestampKind, Topic};
@@ -69,6 +75,8 @@ impl ShardState {
                 Some(_) => {}
             }
             let Ok(facts) = facts_of(&batch.batch) else { return Ok(Err(EventsRefusal::DamagedBatch)) };
+            // An append cannot be undone, so a batch that its partition could refuse is rejected before the first
+            // change.
             let may_fail_later = !is_always_appended(&batch.batch);
             if may_fail_later || too_long_key(&facts).is_some() {
                 return Ok(Err(EventsRefusal::DamagedBatch));
@@ -102,6 +110,7 @@ impl ShardState {
             begin = end;
         }
 
+        // An imported stream keeps its original versions, which can have gaps.
         self.streams.skip_versions(append, &decided)?;
         let first = self.streams.index_batches(&to_index)?;
         // The append is complete now.

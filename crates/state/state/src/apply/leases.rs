@@ -7,6 +7,12 @@
 //! Invariants:
 //! - the number of a definition's lease never decreases, so a lease that has ended never returns;
 //! - no command under a lease is applied after that lease has ended.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. A *definition* is a SQL
+//! object such as a sink, a view or a table, and its `altered` is the LSN of its last change. A `LeaseId` has the
+//! definition, that LSN, and the number of the lease. A *standby* is a member in a second region. The list of members
+//! is empty on a single node.
 
 #[cfg(test)]
 mod tests;

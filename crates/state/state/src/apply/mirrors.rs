@@ -3,6 +3,13 @@
 //! One step can create topics, append batches, copy the committed offsets of groups, and store the progress of the
 //! source. It is checked first, and then applied as a whole. The copies are *mirrored topics*: only their source writes
 //! to them, until it is promoted or dropped.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.append(id)` records
+//! that a partition has grown, for the next checkpoint and for the views, and `log().wake()` wakes its waiting readers.
+//! `circumstances` returns the leader epoch and the time that an append gets. The steps of a source are numbered, and
+//! `check_next_step` refuses any but the next one, so a retry is never applied twice. A source is *promoted* when this
+//! cluster takes over from the other one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,6 +72,7 @@ impl ShardState {
     fn check_mirror_step(&self, advance: &AdvanceMirror) -> Result<(), MirrorRefusal> {
         self.check_next_step(&advance.source, advance.step)?;
 
+        // The topics are tried on a copy of the catalog, so that a refusal changes nothing.
         let mut catalog = self.derived.catalog();
         for wanted in &advance.topics {
             self.check_partition_count(wanted.partitions)?;

@@ -4,6 +4,13 @@
 //! Invariant: after each entry, the latest record of each key equals the committed offset. The server never reads the
 //! topic. Every member writes these records itself when it applies the log, and members compare hashes of their states.
 //! So a change to these bytes needs a new version of the rules of apply.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.groups` has the
+//! committed offsets of all consumer groups, and `take_recent` returns those that were changed since its last call.
+//! `changed.append(id)` records that a partition has grown, for the next checkpoint and for the views, and
+//! `log().wake()` wakes its waiting readers. `circumstances` returns the leader epoch and the time that an append gets.
+//! Only the server writes to an *internal* topic.
 
 use std::sync::Arc;
 
@@ -73,6 +80,7 @@ impl ShardState {
             let offset = committed.and_then(|committed| committed.offsets.get(&partition));
             let value = offset.map(|offset| offset_value(offset, &mut value));
             batch.push(time, Some(offset_key(&group, topic, partition, &mut key)), value, &[]);
+            // After the last offset of a group that no longer exists, the group itself gets a tombstone, as in Kafka.
             if committed.is_none() && keys.peek().is_none_or(|(next, _)| *next != group) {
                 batch.push(time, Some(key_of_group(GROUP_KEY, &group, &mut key)), None, &[]);
             }

@@ -3,6 +3,15 @@
 //! `crate::partition` has the rules of a partition by itself. This file adds what depends on other state: the settings
 //! of the topic, the index of an event topic, and the list of changes for the next checkpoint. It also creates and
 //! removes the partitions of a topic.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.append(id)` records
+//! that a partition has grown, for the next checkpoint and for the views, and `log().wake()` wakes its waiting readers.
+//! `circumstances` returns the leader epoch and the time that an append gets. An *event topic* (`settings.streams`) has
+//! an index, `self.streams`, of the event streams that its keys name. The *facts* of a record are what that index
+//! needs, such as its stream and its expected version. `derived.removals` has the LSN at which each topic last lost
+//! records. In a nested `Result`, the outer error is a failure of the disk, and the inner one is the refusal that the
+//! proposer gets.
 
 use std::sync::Arc;
 

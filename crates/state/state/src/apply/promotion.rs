@@ -8,6 +8,13 @@
 //! partitions, and `OrderBatches` in shard 0 refers to entries of its log. The logs reach a standby independently, so
 //! it can continue only from an entry of shard 0 whose references it has. The lost entries and the new ones form two
 //! *timelines*. An *incarnation* is the number that identifies one replica of a data shard.
+//!
+//! `ShardState` (`state.rs`) is the state machine of shard 0, and `DerivedState` is its part that other threads read.
+//! `OrderBatches` assigns offsets to the numbered batches of a data shard, and its `at` is the entry of that shard
+//! which has them. `ReportShard` records a term of its leader. In the map of the data shards, the *plan* (`wanted`)
+//! lists the replicas that should vote, and a new plan has a higher `generation`. `keep_only` makes one replica the
+//! only voter, and `adopt_data_shard` also gives the shard a new term. The *bucket* is the object store that has copies
+//! of the logs.
 
 use std::sync::Arc;
 
@@ -34,6 +41,8 @@ impl DerivedState {
         entry.commands.iter().all(|command| match command {
             Command::OrderBatches(order) if end_of(order.shard).is_some_and(|(_, lsn)| lsn < order.at) => {
                 let ordered = self.queue(order.shard).map_or(0, |queue| queue.lock().ordered.0);
+                // A recovery of the shard skips `SKIPPED_BATCHES` numbers, so a command this far behind is from before
+                // it.
                 let is_stale = ordered.saturating_sub(order.from.0) >= SKIPPED_BATCHES / 2;
                 is_stale || self.shard_map.borrow().find(order.shard).is_err()
             }

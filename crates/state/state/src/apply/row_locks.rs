@@ -5,6 +5,12 @@
 //! locked. It refuses a commit that writes or locks that row, and whose snapshot is before that entry.
 //!
 //! Invariant: a lock is forgotten only by treating it as a lock on all rows of its topic. So no conflict is missed.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. Its `row_locks` has the
+//! locks of each topic, and `changed` lists what the next *checkpoint* (a snapshot of this state on disk) must write.
+//! `CommitWrites` is the commit of a SQL transaction. Its `conditions` have the hashes of the keys that it writes, and
+//! its `locks` those that it has only locked.
 
 use std::collections::BTreeMap;
 

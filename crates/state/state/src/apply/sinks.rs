@@ -3,6 +3,14 @@
 //! A sink into a topic of this cluster sends its records or events in the same command. They are stored together with
 //! its position, so a crash neither loses nor repeats them. This file also leaves a note for the sinks when a restore
 //! has lost entries, or when a topic is deleted before they have delivered it.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.sinks` has the
+//! progress of all sinks, and its `check` refuses an update from an earlier run of a sink. `update.created` tells a
+//! sink from a later one with the same name. `check_writer(…, None)` refuses a topic that only a source or SQL may
+//! write. `refuse_after_erasure` is true if records were erased from the topic after the sink has read its input at
+//! `read_at`, because the events could bring that data back. In a nested `Result`, the outer error is a failure of the
+//! disk, and the inner one is the refusal that the proposer gets.
 
 use std::collections::BTreeSet;
 

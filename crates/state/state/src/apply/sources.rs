@@ -4,6 +4,13 @@
 //!
 //! Invariant: only its source appends to a topic that is *mirrored* (copied from Kafka or KurrentDB) or *captured* (it
 //! has the rows of a table in PostgreSQL or MySQL).
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.sources` has the
+//! number of each source's last step, its progress, and the topics that it captures. `self.streams` is the index of the
+//! *event topics*, whose keys name event streams. `advance.end` ends the Kafka transaction in which a source has
+//! written a large change over several steps. In a nested `Result`, the outer error is a failure of the disk, and the
+//! inner one is the refusal that the proposer gets.
 
 use daybook_catalog::Topic;
 use daybook_command::state_machine::EntryId;

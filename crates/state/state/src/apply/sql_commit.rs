@@ -11,6 +11,15 @@
 //! SQL commits (`recent_keys.rs`). `Unchecked` means that it has found a possible conflict, or cannot tell.
 //! A transaction can also *stage* its records before the commit, in a Kafka transaction. `commit.end` then ends that,
 //! and its markers make the records visible.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.append(id)` records
+//! that a partition has grown, for the next checkpoint and for the views, and `log().wake()` wakes its waiting readers.
+//! `catalog_after` and `definitions_after` try the changes on copies. An *erasure* is a command that removes selected
+//! records, usually those of one person. `commit.reads` has the LSN at which each input topic was read, so
+//! `refuse_after_erasure` can tell whether the commit would bring such data back. A *derivation* records that a topic
+//! has data of another one, for later erasures. A *watermark* is the event time before which a table ignores new rows.
+//! A *spread* topic is stored in further Raft groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -54,6 +63,7 @@ impl ShardState {
         self.check_row_locks(time, commit)?;
         commit.locks.iter().try_for_each(|locked| self.check_keys_of_sql(&catalog, &locked.keys))?;
         for condition in &commit.conditions {
+            // The transaction's own staged records follow the compared offsets, so only other SQL commits count.
             if commit.staged_topics.contains(&condition.topic) {
                 self.check_keys_of_sql(&catalog, condition)?;
             } else {
@@ -65,6 +75,8 @@ impl ShardState {
 
         // This is the last step that can refuse.
         if let Some(end) = &commit.end {
+            // Staged records become visible with their marker. So the keys are noted at the marker's offset, where
+            // later commits will find them.
             let before = self.ends_of_conditions(&catalog, commit);
             self.end_transaction(at, time, end)?;
             for (id, start, hashes) in before {

@@ -3,6 +3,12 @@
 //!
 //! Only the shard's thread uses it. It owns the `DerivedState` that readers share, and what only apply needs, such as
 //! counters. It also tracks which items have changed since the last checkpoint, so that the next one writes only those.
+//!
+//! A *shard* is one Raft group with its log, and *apply* is its state machine, which executes the committed entries on
+//! every member. A *checkpoint* is the snapshot of the replicated state on disk, from which a restart continues.
+//! `streams` is the index of the event streams. `recent_keys` has the hashes of the keys that the last SQL commits have
+//! written, to find conflicts. An *erasure* removes selected records, and a *timeline* is a branch of the history that
+//! begins when a restore has lost entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -2,6 +2,10 @@
 //!
 //! The index store has only bytes, in separate *spaces*. Here a key can be a typed value, such as a pair of a partition
 //! and a producer id. Single values share the space `meta`. The encodings are disk format (`docs/formats/index.md`).
+//!
+//! A *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
+//! not apply the whole log. A *kind* is one part of that state, such as the topics or the offsets of groups. An `Op` is
+//! one write to the store.
 
 use std::fmt::Debug;
 

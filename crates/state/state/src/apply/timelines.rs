@@ -4,6 +4,13 @@
 //! New writes will get the LSNs and offsets of the lost ones, while clients and sinks still have the old numbers. So
 //! the state begins a new *timeline*, which is a branch of the history with its own id. It also skips the producer ids
 //! and event positions that may have been given out, and fences all transactional producers.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. A *recovery* continues from
+//! one member after the majority was lost, and a *promotion* from a member in a second region. `$all` is the order of
+//! all events, in which each has a *position*. `lost_epochs` has, for each partition, the first leader epoch and offset
+//! of the new timeline, so that Kafka's consumers can detect the truncation. `spread_epoch` is the epoch of a partition
+//! that another Raft group stores.
 
 use std::sync::Arc;
 
@@ -60,6 +67,7 @@ impl ShardState {
         let mut all = self.derived.sequences.write();
         let mut sequences = all.of(table);
         // If the table has too many counters, the lost entries could not use this one either.
+        // The empty name of the table would appear only in the error.
         if sequences.set("", column, Some(change(sequences.get(column)))).is_ok() {
             all.put(table, sequences);
         }

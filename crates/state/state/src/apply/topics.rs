@@ -8,6 +8,13 @@
 //! A *spread* topic stores its records in *data shards*, which are further Raft groups. An *event topic* is indexed by
 //! streams, and has the events of one *category*, such as `order`. A *derivation* records that a topic has data of
 //! another one, so that an erasure can follow it.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `change_catalog` changes one
+//! topic, and notes that for the next checkpoint and for readers. `creates_spread` and `will_be_spread` check whether a
+//! topic may be spread, and `spread` then assigns its partitions. `decide_deletion` and `decide_defaults` queue a
+//! change for the data shards to repeat. `check_not_captured` and `check_keys_may_move` protect a topic into which a
+//! source copies a table. A topic `is_automatic` if a client's first use has created it.
 
 use std::sync::Arc;
 
@@ -90,6 +97,7 @@ impl ShardState {
 
         let mut groups = self.derived.groups.write();
         for (group, protocol_type, partition, mut offset) in offsets {
+            // The epoch belongs to the deleted topic. -1 is Kafka's value for an unknown one.
             offset.leader_epoch = -1;
             groups.keep(&group, PartitionId { topic: successor, ..partition }, offset, &protocol_type);
         }

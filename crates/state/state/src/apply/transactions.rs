@@ -7,6 +7,15 @@
 //! SQL and sources use these transactions too, under ids with their own prefixes. With `joins`, a write adds its
 //! partition or group to the transaction by itself. `seen` is an LSN that was applied before the request was sent, by
 //! which apply recognizes a delayed request. A *timeline* begins when a restore or a promotion has lost entries.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.transactions` has
+//! the state of each transactional id. When a transaction ends, it returns an `Ending` with its partitions and groups,
+//! which `end_if` carries out. `changed.append(id)` records that a partition has grown, for the next checkpoint and for
+//! the views, and `log().wake()` wakes its waiting readers. `circumstances` returns the leader epoch and the time that
+//! an append gets. `check_topic_writer` refuses a topic that belongs to SQL or to another source, and
+//! `check_topic_source` only the latter. `note_uncommitted` tells the conflict check of SQL commits that these offsets
+//! change no key yet. A *sweep* is the command that aborts a timed-out or hanging transaction, or forgets an unused id.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{

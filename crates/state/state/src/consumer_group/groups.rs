@@ -2,6 +2,10 @@
 //! applies the commands that commit, delete and expire them, and notes the changes for the next checkpoint.
 //!
 //! The offsets of a group are copied on write, so that checkpoints and digests can encode them on another thread.
+//!
+//! A *checkpoint* is the snapshot of the replicated state on disk, from which a restart continues. A *digest* is a hash
+//! of that state, which members compare. An offset is *unstable* while an open transaction has a `pending` offset for
+//! the same partition. A plain commit *supersedes* those, so that they no longer take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

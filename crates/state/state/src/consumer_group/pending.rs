@@ -2,6 +2,10 @@
 //!
 //! While an offset is pending, the committed offset of its partition is unstable. The pending offset takes effect when
 //! the transaction commits, unless another offset was committed for the partition after it was written.
+//!
+//! `Groups` (`groups.rs`) has the committed offsets of all consumer groups, and these pending ones in its field
+//! `pending`. Its `keep` stores an offset as committed. A *checkpoint* is the snapshot of the replicated state on disk,
+//! from which a restart continues.
 
 use std::collections::{BTreeMap, BTreeSet};
 

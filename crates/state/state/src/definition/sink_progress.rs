@@ -5,6 +5,10 @@
 //! for as long as the sink is defined.
 //!
 //! Stored bytes are copies, so that they do not keep a whole entry in memory.
+//!
+//! A *sink* delivers the rows of a query to a target. `progress`, `position` and `report` are bytes that only the sink
+//! interprets. A restore from a backup, or the *promotion* of a second region, can lose the last entries of the log.
+//! The `changed` keys are those that the next checkpoint must write to disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,6 +124,7 @@ impl SinkProgress {
             }
         }
 
+        // The proposer gets its new epoch, the LSN of its mark, or else the number of parked rows that have changed.
         let answer = match change {
             SinkChange::Claim { .. } => sink.epoch.into(),
             SinkChange::Mark { .. } => lsn.0,

@@ -7,6 +7,10 @@
 //!
 //! A *position* is the number of an event in the order of all events. A query has *items*. An event matches an item if
 //! it has all its tags and, if the item has types, one of them. It matches the query if it matches any item.
+//!
+//! `StreamIndex` (`index.rs`) is the index of all event streams, as readers share it. Its `end` is the position of the
+//! next event, and `gaps` has the positions that a restore has skipped. `term_positions` returns the next part of the
+//! list of one term.
 
 use daybook_command::{AppendCondition, TermQuery};
 use daybook_kv::KvError;
@@ -182,6 +186,8 @@ impl<'a> Matches<'a> {
     fn next(&mut self) -> Result<Option<Position>, KvError> {
         loop {
             let Some(mut at) = self.at else { return Ok(None) };
+            // Each cursor moves `at` forward to its own next position. If none has moved it, or all tags agree on the
+            // final one, that event matches. Otherwise the search repeats from there.
             let begin = at;
             for cursor in &mut self.tags {
                 let Some(found) = cursor.seek(at)? else { return Ok(self.over()) };

@@ -7,6 +7,11 @@
 //!
 //! A *position* is the number of an event in the order of all events. The newest entries are in memory, in
 //! *generations*, until a checkpoint writes them to the index store.
+//!
+//! `StreamIndex` (`index.rs`) is the index of all event streams, as readers share it. Its `memory` has the generations,
+//! which begin at the position `memory.from()`. `kv` is the *index store*, the key-value store on disk that has all
+//! earlier entries. The index names a topic by a short `TopicNumber`. The keys of `Space::Versions` begin with the
+//! number of a stream, so this list uses a number that no stream has.
 
 use std::ops::Range;
 

@@ -3,6 +3,12 @@
 //! Apply must not wait for the disk. So it adds each event to the active *generation*: under its stream, its position
 //! in the order of all events, and its type and tags. A checkpoint freezes that generation and begins a new one. It
 //! then writes the frozen one to the index store, in values called *chunks* that each have many events.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log. A *checkpoint* saves the replicated
+//! state in the *index store*, an embedded key-value store, so that a restart need not apply the whole log. Each
+//! `Space` is one of its key spaces. A *version* is the number of an event within its stream. The *metadata stream* of
+//! a stream has its settings, which can hide its older events. Offsets and positions in a chunk are stored as
+//! differences from the item `before`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daybook_kv::{ORDERED_KEY_BYTES_MAX, Op, Space};

@@ -8,6 +8,12 @@
 //! A stored value (a *chunk*) has many events, and its key names the first of them. A *run* is a series of events with
 //! consecutive positions and offsets in one partition. `Touched` has the events that one generation has added to a
 //! stream.
+//!
+//! `StreamIndex` (`index.rs`) is the index of all event streams, as readers share it. Its `memory` has the generations,
+//! and `memory.from()` is their first position. `kv` is the *index store*, the key-value store on disk to which a
+//! checkpoint moves a generation. `topics` maps each topic to the short number that the index uses. In the store,
+//! `Space::Versions` is keyed by stream id and version, `Space::Positions` by position, and `Space::Terms` by term and
+//! position.
 
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::codec::DecodeError;

@@ -8,6 +8,13 @@
 //! `Facts` has what the index needs from a record: its stream, id, type, tags and expected version. The part in memory
 //! is a *generation*, in which `Touched` has a changed stream with its new events. A *term* is the hash of a type, a
 //! tag, a topic or an id. A *tombstone* is the event that deletes a stream permanently.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log. A *checkpoint* saves the replicated
+//! state in the *index store*, an embedded key-value store, so that a restart need not apply the whole log. `judge`
+//! decides one stream of an append. It compares the expected version, and recognizes a retry by the ids of the events
+//! that the stream already has. An *imported* stream keeps the versions that it had in another store. The *metadata
+//! stream* of a stream has its settings, and `fact.described()` names the stream to which such an event applies.
+//! `chain` adds to a hash that members compare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -269,6 +276,8 @@ impl EventStreams {
             firsts.push(first);
             spans.push(span);
         }
+        // A retry is recognized before any conflict, because its own earlier events have changed the versions. An
+        // append that repeats only some of its events is refused below.
         if repeated > 0 && taken == 0 && partly.is_none() {
             let last_position = spans.iter().flatten().map(|span| span.last_position).max();
             return Ok(Decision::Repeat(EventsAppended { spans, last_position, repeated: true }));
@@ -282,6 +291,7 @@ impl EventStreams {
         if let Some(condition) = &append.condition
             && let Some(position) = self.index.last_match(condition)?
         {
+            // The events that match the condition can be those of an earlier attempt of this same append.
             if let Some(last_position) = self.repeated_without_stream(facts)? {
                 return Ok(Decision::Repeat(EventsAppended {
                     spans,

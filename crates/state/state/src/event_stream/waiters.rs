@@ -3,6 +3,9 @@
 //! stream.
 //!
 //! Streams are identified by name, so a subscription can wait for a stream whose topic does not exist yet.
+//!
+//! `StreamIndex` (`index.rs`) is the index of all event streams, as readers share it. This file uses only its field
+//! `waiters`. *Apply* is the state machine that executes the committed appends.
 
 use std::sync::Arc;
 

@@ -7,6 +7,12 @@
 //! If the partition is *spread*, its records are stored in a data shard, which is a further Raft group. This copy then
 //! keeps no bytes, and `decide` queues each change as a `Decision` for that shard. A batch that is `Staged` is already
 //! there, and only its header is offered here.
+//!
+//! *Apply* is the state machine that executes the committed commands of the log on every member. A *checkpoint* is the
+//! snapshot of the replicated state on disk, from which a restart continues. A `ProducerWindow` has the last batches of
+//! one idempotent producer, and the first offset of its open transaction. `CompactionBounds` says up to which offset
+//! the files are to be compacted, and below which offset tombstones may go too. A tombstone stays for `grace_ms`, and
+//! `done_to` is how far the files have really been compacted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

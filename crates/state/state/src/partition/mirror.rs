@@ -3,6 +3,12 @@
 //! The original can have gaps, from compaction or from transactions that are not copied. But the offsets of a partition
 //! here must be consecutive. So a gap is covered by a *filler*, a batch that has no data for consumers. For example, if
 //! the next batch begins at 15 and the partition ends at 10, a filler covers 10 to 14.
+//!
+//! `Partition` (`decide.rs`) is the side of a partition that only the state machine changes. Its `log` is shared with
+//! readers, and has the `Tail`: the start, end and last stable offsets, and the batches that are not in a file yet.
+//! `changed` says what the next checkpoint must store. `push` adds a batch at the end. `stored().contents` is a hash of
+//! all batches so far, and is 0 before the first. A `MirrorAppend` has the start offset of the original, the batches,
+//! and the offset at which they end.
 
 use bytes::Bytes;
 use daybook_command::{MirrorAppend, MirrorRefusal};
@@ -45,6 +51,7 @@ impl Partition {
     /// The caller must then call `PartitionLog::wake`.
     pub fn append_mirrored(&mut self, append: &MirrorAppend, at: AppendContext) {
         let mut tail = self.log.hold();
+        // An empty partition begins where the original begins, so it needs no filler for the trimmed offsets.
         if tail.end == Offset(0) {
             [tail.start, tail.memory_start, tail.stable, tail.end] = [append.start; 4];
             self.changed.partition = true;

@@ -3,6 +3,14 @@
 //! Such a partition exists twice. The copy in the main shard assigns the offsets and tracks producers and transactions,
 //! but keeps no bytes. For each change, it queues a *decision*. The copy in the data shard repeats these decisions with
 //! the bytes.
+//!
+//! A *data shard* is a Raft group of a few members, and the *main shard* is the group of all. `Partition` (`decide.rs`)
+//! is the side of a partition that only the state machine changes. Its `log` is shared with readers, and has the
+//! `Tail`: the start, end and last stable offsets, and the batches that are not in a file yet. `changed` says what the
+//! next checkpoint must store. Its `spread` has the placement, and the `DecisionQueue` of that data shard, whose `term`
+//! is that of its leader. A batch is *staged* if the data shard has stored it, but it has no offsets yet. A `Stamp` has
+//! the offset, the leader epoch and the time that it then gets. A shard is *abandoned* when an operator gives up its
+//! data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

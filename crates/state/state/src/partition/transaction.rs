@@ -3,6 +3,13 @@
 //! Its batches are appended at once, but `read_committed` consumers stop at the first offset of the oldest open
 //! transaction. The end appends a *marker*, which says whether it has committed. A reader must not see the commit in
 //! one partition and miss it in another. So the markers of all partitions are prepared first, and then shown together.
+//!
+//! `Partition` (`decide.rs`) is the side of a partition that only the state machine changes. Its `log` is shared with
+//! readers, and has the `Tail`: the start, end and last stable offsets, and the batches that are not in a file yet.
+//! `changed` says what the next checkpoint must store. `open` has the first offset of each open transaction. A
+//! producer's *window* has its last batches and that offset. `decide_batch` passes a batch on if another Raft group
+//! stores this partition's records. `count_in` adds a batch to the hash of the partition's contents and returns the new
+//! last stable offset, but shows nothing to readers.
 
 use std::sync::Arc;
 

@@ -5,6 +5,12 @@
 //! refuses the command if the subject has changed since then, and assigns the id of a new schema. A refused command
 //! changes nothing. All members must refuse the same commands, so the limits can change only with a new version of the
 //! rules of apply.
+//!
+//! `Subjects` (`subjects.rs`) is the whole registry in memory. `schemas` has them by id, and `by_guid` finds an id by
+//! the hash of its schema. `registrations` has the LSN at which a subject first had a schema, and is never shortened.
+//! `WHOLE_REGISTRY` is the name under which the global settings are stored. `new_schemas`, `new_registrations` and
+//! `changed_subjects` list what the next checkpoint must write to disk. `command.read_at` is the revision at which the
+//! proposer has made its checks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,6 +106,7 @@ impl Subjects {
         // `targets` are the ids of the schemas that it refers to. The `guid` is a hash of the schema, so that an equal
         // schema gets the same id again.
         let targets = self.targets(&new.schema)?;
+        // This only checks the limits on the number and the size of the indirect references.
         self.source(&new.schema, &targets)?;
         let differs =
             |id: &SchemaId| self.schema(*id).is_some_and(|old| old.schema != new.schema || old.targets != targets);

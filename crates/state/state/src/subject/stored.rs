@@ -3,6 +3,11 @@
 //! The first byte of a key says what it is: a schema, a subject with its versions, the first registration of a schema
 //! in a subject, or the counters of changes. A checkpoint writes only what has changed. The lookup tables of the
 //! registry are not stored, but rebuilt at a start.
+//!
+//! A *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
+//! not apply the whole log. `Subjects` (`subjects.rs`) is the registry in memory, and a *subject* is a named list of
+//! schema versions. Its `revision` counts all changes, and `general_revision` is the last one that can concern every
+//! subject. A schema's `guid` is its hash, and its `targets` are the ids of the schemas to which it refers.
 
 use std::mem::take;
 use std::sync::Arc;

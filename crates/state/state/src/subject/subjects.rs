@@ -3,6 +3,11 @@
 //! A *schema* has an id, by which records name it. A *subject*, such as `orders-value`, is a list of versions that each
 //! point to a schema. The registry's API, the validation of produced records and SQL tables all read from here.
 //! `change.rs` has the changes.
+//!
+//! A schema can *refer* to versions of other subjects, and its `targets` are the ids that these had when it was stored.
+//! Its `guid` is its hash. `holders` has the subjects of each schema, and `referrers` the schemas that refer to each
+//! version. The `revision` counts the changes of the registry, so that a command can be refused if its checks are
+//! outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,6 +8,12 @@
 //! When the epochs of a producer id are exhausted, the transactional id *rotates* to a new producer id with epoch 0.
 //! `seen` in a command is an LSN that was applied before its request was sent. A request can be delayed on its way from
 //! another member, and `seen` shows whether it can be older than the producer's last end.
+//!
+//! `Transactions` (`transactions.rs`) has one `Transactional` for each transactional id in `by_id`, and `put` replaces
+//! one. A `Transactional` has the current `producer` and `epoch`, and the `phase` of its transaction; `open()` returns
+//! the partitions and groups of an ongoing one. `previous_producer` and `previous_epoch` recognize the retry of the
+//! request that has raised them. `ended` and `sent_offsets` are the LSNs of its last recorded end and offsets.
+//! `changed` lists the ids that the next checkpoint must store.
 
 use daybook_command::{
     AddToTransaction, EndTransaction, InitProducer, ProducerIdAllocated, TransactionRefusal, TransactionalProducer,
@@ -58,6 +64,8 @@ impl Transactions {
             Transactional { timeout_ms: init.timeout_ms, updated: time, sent_offsets: Lsn(0), ..before.clone() };
         let ending = next.abort_open();
         match init.expected {
+            // A new producer names no earlier identity, and always takes over. One that names its id and epoch only
+            // asks for the next epoch (KIP-360), and is refused if it was replaced.
             None => next.take_epoch(ProducerEpoch::NONE, &mut ids),
             Some((producer, epoch)) => {
                 let is_repeated_rotation = producer == before.previous_producer && is_exhausted(epoch);

@@ -2,6 +2,10 @@
 //!
 //! It is also indexed by producer id, and by the deadline of each open transaction. So the leader can find the
 //! transactions that have timed out without visiting the others. `decide.rs` has the rules that change the collection.
+//!
+//! A `Transactional` is the state of one id: its producer id and epoch, and its open transaction, if any. `changed`
+//! lists the ids that the next checkpoint must write to disk. A restore from a backup, or the *promotion* of a second
+//! region, can lose the last entries of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -15,6 +15,13 @@
 //! It *stages* each new batch under a number. The main shard *orders* the batch, which means that it makes a numbered
 //! *decision* with its offsets. The replica then *places* that decision, and so appends the batch. `placement.from` is
 //! the first offset of a partition that is in the data shard.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine of a shard, and `self` is that of the main shard, the Raft
+//! group of all members. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are not
+//! known to be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last entry
+//! of its log that was ordered (`at`). A replica is a `ShardState` too. Its `derived.staged` has the staged batches,
+//! and `counters.placed` is the number of its next decision. `place` returns `None` if a decision does not fit its
+//! state. `restart_at(n)` discards all staged batches, and continues their numbers at `n`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -116,13 +123,15 @@ impl ShardState {
         for (_, decision) in order.decisions.range(placed..end) {
             let mut decision = decision.clone();
             if let Decision::Compact { compacted, .. } = &mut decision {
-                // The replica's files can still have the records of aborted transactions.
+                // The replica's files can still have the records of aborted transactions. `done_to` says up to where
+                // the files are compacted, so 0 keeps the replica from forgetting these transactions.
                 compacted.done_to = Offset(0);
             }
             replica.place(replica.applied, &decision)?;
         }
 
-        // After an interrupted alignment, only the numbers agree.
+        // After an interrupted alignment, the numbers of the decisions can agree although the partitions differ. So the
+        // end offsets are compared too.
         let end_in = |state: &Self, id| state.partitions.get(id).map(|partition| partition.stored().end);
         replica.partitions.keys().all(|id| end_in(self, id) == end_in(replica, id)).then_some(())
     }

@@ -8,6 +8,13 @@
 //! A data shard is a Raft group that stores the records of some partitions. In its queue, `ordered` is the number of
 //! the next batch to decide, and `decided` that of the next decision. With `placed`, the data shard reports up to where
 //! it has carried out the decisions, which can then be forgotten.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. The *main shard* is the Raft
+//! group of all members. `changed.append(id)` records that a partition has grown, for the next checkpoint and for the
+//! views, and `log().wake()` wakes its waiting readers. `check_writer` refuses a topic that only a source or SQL may
+//! write. A transactional batch has `seen`, an LSN that was applied before it was sent. If its producer has ended a
+//! transaction since, the batch is `Late`, and must not join the next one.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{AppendRefusal, Appended, Decision, OrderBatches, Ordered, ShardRefusal, StagedHeader};
@@ -42,6 +49,8 @@ impl ShardState {
         let mut answers = Vec::with_capacity(order.headers.len());
         for staged in order.headers.iter().skip(repeated as usize) {
             let answer = self.order_batch(at, time, order.shard, staged);
+            // A refused batch, or a producer's retry that adds no records, must still leave the queue of staged
+            // batches.
             if matches!(answer, Err(_) | Ok((_, 0))) {
                 queue.push(Decision::Discard);
             }

@@ -12,6 +12,16 @@
 //! numbered *decision* with the batch's offsets. Trims and changes of topics are decisions too. The replica *places*
 //! the decisions in their order, and the main shard then forgets them. So a replica that is behind can need decisions
 //! that no longer exist. The *outline*, which is the present state of the partitions in the main shard, replaces those.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions, and the *main shard* is the group of all
+//! members. `ShardState` (`apply/state.rs`) is the state machine of either, and `DerivedState` its part that other
+//! threads read. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are not known to
+//! be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last entry of its
+//! log that was ordered (`at`). A replica is a `ShardState` too. Its `derived.staged` has the staged batches, and
+//! `counters.placed` is the number of its next decision. `place` returns `None` if a decision does not fit its state.
+//!
+//! `Append` and `Discard` each consume the oldest staged batch. `Inline` carries its batch itself, and `Marker` ends a
+//! transaction. A `Stamp` has the offset, the leader epoch and the time that the main shard has assigned.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -127,6 +137,7 @@ impl ShardState {
 
         let catalog = self.derived.catalog();
         for topic in recover.damaged.iter().filter(|topic| catalog.topic_by_id(**topic).is_some()) {
+            // Readers of the past, such as views and `AS OF`, learn from this that the topic has lost records.
             self.derived.removals.write().of(*topic).trimmed = lsn;
         }
 
@@ -261,6 +272,8 @@ impl RecoveryPlan {
             return;
         }
 
+        // The marker of a transaction that is open in the replica can be among the lost offsets. This returns whether
+        // that transaction has committed, or `None` if it needs no new marker.
         let lost_outcome = |of: ProducerId, first: Offset| {
             let outline = self.outline.partitions.get(&id)?;
             let is_open = outline.open.get(&of).is_some_and(|from| *from <= first);
@@ -287,7 +300,8 @@ impl RecoveryPlan {
             match *decision {
                 Decision::Trim { partition, to } => _ = replica.advance_start(lsn, partition, Some(to)),
                 Decision::Compact { compacted, time, grace_ms } => {
-                    // The replica's files can still have the records of aborted transactions.
+                    // The replica's files can still have the records of aborted transactions. `done_to` says up to
+                    // where the files are compacted, so 0 keeps the replica from forgetting these transactions.
                     let compacted = CompactedTo { done_to: Offset(0), ..compacted };
                     let _ = replica.advance_compaction(lsn, time, &compacted, grace_ms);
                 }
@@ -299,6 +313,7 @@ impl RecoveryPlan {
             let _ = replica.advance_start(lsn, partition, Some(outline.offsets.start));
             if replica.partitions.get(&partition).is_some_and(|own| own.compaction().bounds.to < outline.compacted_to) {
                 let compacted = CompactedTo { partition, to: outline.compacted_to, done_to: Offset(0) };
+                // The time of the lost compaction is unknown, so the longest grace period keeps the tombstones.
                 let _ = replica.advance_compaction(lsn, self.time, &compacted, i64::MAX);
             }
         }

@@ -5,6 +5,13 @@
 //! repeats a change such as a trim.
 //!
 //! It judges nothing. A decision that does not fit means that the two logs have different histories, and stops apply.
+//!
+//! The *main shard* is the Raft group of all members, and assigns all offsets. `ShardState` (`apply/state.rs`) is the
+//! state machine that every member builds by applying the committed entries of the log. Its `derived` is the part that
+//! readers share, such as the `catalog` of topics. A data shard runs the same type, and `counters.placed` is the number
+//! of its next decision. `changed.append(id)` records that a partition has grown, for the next checkpoint and for the
+//! views, and `log().wake()` wakes its waiting readers. A `Stamp` has the offset, the leader epoch and the time that
+//! the main shard has assigned. To *order* a batch is to send its header to the main shard for a decision.
 
 use std::sync::Arc;
 
@@ -79,6 +86,8 @@ impl ShardState {
     }
 
     pub(crate) fn place_decisions(&mut self, lsn: Lsn, command: &PlaceDecisions) -> Result<DecisionNumber, ApplyError> {
+        // A command that begins after the next decision has no effect, and the answer says where to continue. One that
+        // begins earlier repeats some decisions, which are skipped.
         let Some(repeated) = self.counters.placed.0.checked_sub(command.from.0) else {
             return Ok(self.counters.placed);
         };
@@ -137,6 +146,7 @@ impl ShardState {
                 let topic = self.change_catalog(|catalog| catalog.delete(DeleteTopic { id })).ok()?;
                 self.delete_partitions(&topic);
             }
+            // A recovery is carried out on a closed replica (`recover.rs`), and never through its log.
             Decision::Recover { .. } => return None,
             Decision::Fill { partition: id, stamp } => {
                 let partition = self.partitions.get_mut(&id)?;

@@ -5,6 +5,12 @@
 //! queues a *decision* that makes those shards repeat the change.
 //!
 //! Invariant: all partitions of a topic are spread, or none. Apply never needs the records of a spread topic.
+//!
+//! A *data shard* is a Raft group of a few members, and the *main shard* is the group of all. `ShardState`
+//! (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of the log. Its
+//! `derived` is the part that readers share, such as the `catalog` of topics. `shard_of` returns the data shard of a
+//! partition, and `queue(shard)` has the decisions that this shard has yet to carry out. A shard is *working* unless it
+//! is down or was given up. Event topics (`streams`), internal topics and mirrors of another cluster cannot be spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,13 @@
 //!
 //! A write can have read its data before an erasure, and arrive after it. Apply refuses such a command, because it
 //! would bring the data back.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
+//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.erasures_of_entry`
+//! has the new erasures until the entry is complete, and `changed.erasures` counts those that are not saved yet. A
+//! *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
+//! not apply the whole log. `MapKind` is the trait through which one part of the state is saved there as keys and
+//! values. A rule applies only to the offsets before its `ends`, so later records are not erased.
 
 use std::sync::Arc;
 
@@ -45,6 +52,7 @@ impl ShardState {
             return lsn;
         }
 
+        // An erasure that is repeated after a restore already has its original time.
         let time = if asked.time == TimestampMs(0) { time } else { asked.time };
         let mut erasure = Erasure { lsn, time, ..asked.clone() };
         erasure.rules.iter_mut().for_each(|rule| self.set_ends(rule));

@@ -7,6 +7,11 @@
 //! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
 //! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
 //! have the same state. `state.derived` is the part of the state that readers share.
+//!
+//! `ShardState` (`apply/state.rs`) is the state machine, and its `changed` lists the partitions that were changed or
+//! removed since the last checkpoint. `CheckpointContent` collects what the checkpoint writes; its `deferred_ops` are
+//! encoded later, so that applying entries can continue. A `Space` is one key space of the store. A `ProducerWindow`
+//! has the last batches of one producer. A *flush* writes large tails to the files between checkpoints.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;

@@ -4,6 +4,13 @@
 //! version*, and its records name that version. The *history* of a topic has all its versions, so that readers can find
 //! a renamed column in old records. It belongs to the topic and not to the source, so it lasts as long as those
 //! records.
+//!
+//! A source *captures* a table if it copies its changes from another database to a topic. `ShardState`
+//! (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of the log. Its
+//! `derived` is the part that readers share, such as the `catalog` of topics. `check_topic_writer` refuses a topic that
+//! belongs to SQL or to another source. A *checkpoint* saves the replicated state in the *index store*, an embedded
+//! key-value store, so that a restart need not apply the whole log. `MapKind` is the trait through which one part of
+//! the state is saved there as keys and values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

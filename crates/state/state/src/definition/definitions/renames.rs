@@ -4,6 +4,11 @@
 //! in their dependencies. The row policies of a table and the members of a schema are renamed too, because their names
 //! contain the old one. (The schema `s` is stored as `s.`, and its table `t` as `s.t`.) All new names are checked
 //! before the first change.
+//!
+//! `Definitions` (`definitions.rs`) has all SQL definitions, such as tables and views, by name. `restore` inserts one
+//! without any check, and a definition's `uses` has the names on which it depends. `members(prefix)` lists the tables,
+//! views and functions whose names have that prefix. The policy `p` of the table `t` is stored as `t (policy p)`, and
+//! `check_policy` fails if that table does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! A *property* is a text under a key that the SQL engine chooses, such as the comment of a column. The session has
 //! already checked that its user may make the change, so only the sizes are checked here. A refused change changes
 //! nothing.
+//!
+//! `Definitions` (`definitions.rs`) has all SQL definitions, such as tables and views, by name. The schema `public`
+//! always exists, and is kept apart in `public_schema`. The property `SQL_ONLY_TOPIC_KEY` names a topic to which only
+//! SQL may write, and `restore` inserts or replaces a definition.
 
 use std::sync::Arc;
 
