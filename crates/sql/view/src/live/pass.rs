@@ -41,7 +41,8 @@
 //! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
 //! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
 //! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
-//! other threads see of the relation. `input.opened_at()` is the LSN that was applied when the relation was opened.
+//! other threads see of the relation. `input.opened_at()` is the LSN that was applied when the relation was opened, or
+//! its position if that was later.
 //!
 //! The *links* of a relation name its inputs, sinks and indexes under one version of the definitions. `current_links`
 //! returns `None` if the definitions have changed since, and the relation then waits for new links.
