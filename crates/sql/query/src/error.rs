@@ -312,7 +312,7 @@ fn from_execution(message: &str) -> SqlError {
 
 /// Removes DataFusion's error kind prefixes, any backtrace, and the names that mean nothing to a user.
 fn strip(message: &str) -> String {
-    const PREFIXES: [&str; 9] = [
+    const PREFIXES: [&str; 8] = [
         "Error during planning: ",
         "Execution error: ",
         "Arrow error: ",
@@ -321,10 +321,9 @@ fn strip(message: &str) -> String {
         "SQL error: ",
         "sql parser error: ",
         "Schema error: ",
-        "Optimizer rule ",
     ];
     let mut rest = message.split("\n\nbacktrace:").next().unwrap_or(message).trim();
-    while let Some(next) = PREFIXES.iter().take(8).find_map(|prefix| rest.strip_prefix(prefix)) {
+    while let Some(next) = PREFIXES.iter().find_map(|prefix| rest.strip_prefix(prefix)) {
         rest = next;
     }
     with_sql_types(without_internal_form(rest))
