@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-/// The releases whose data must open, oldest first. The first one will be 0.3.0.
-pub const FIXTURES: &[&str] = &[];
+/// The releases whose data must open, oldest first.
+pub const FIXTURES: &[&str] = &["0.3.0"];
 /// The versions whose data must be refused.
 pub const REFUSED_FIXTURES: [&str; 2] = ["0.1.0", "0.2.0"];
 
