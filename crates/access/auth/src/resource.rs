@@ -2,6 +2,9 @@
 //!
 //! Access rules are matched against this type and name, and audit records contain them. Besides Kafka's types of
 //! resources, there are types for event categories, SQL views, schema subjects, sinks, secrets and users.
+//!
+//! A *category* is a group of event streams, such as `order` for `order-17`. A *sink* is a job that sends rows to
+//! another system. `View` also stands for SQL tables.
 
 use std::fmt;
 

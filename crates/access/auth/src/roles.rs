@@ -3,6 +3,9 @@
 //! Every authorization needs them, so the result is kept, and computed again only after users, roles or rules have
 //! changed. After `SET ROLE`, the client has the rights of that role, but the rules that deny something to the original
 //! user still apply.
+//!
+//! An *end user* is a customer of an application, who signs in with a JWT and is not a stored user. A *principal* is
+//! the form `User:NAME` in which an access rule names a user or a role.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -12,6 +12,7 @@ impl Access {
     /// The same rule with the stored name of its table or view: `public.salaries` and `"salaries"` are `salaries`.
     /// Refuses a name that looks like a pattern but would match nothing, because a denial must not silently have no effect.
     pub fn resolve_rule(&self, acl: Acl) -> Result<Acl, AccessRefusal> {
+        // Rules for tables have the type `View` too.
         if acl.resource_type != ResourceType::View {
             return Ok(acl);
         }
@@ -28,7 +29,8 @@ impl Access {
             return Err(AccessRefusal::Invalid { reason });
         }
 
-        // SQL folds a name without quotes to lower case.
+        // SQL folds a name without quotes to lower case. The rule does so only if the name as written matches no
+        // existing SQL object (*definition*), and the folded one does.
         let definitions = self.definitions();
         let folded = name.to_lowercase();
         let matches = |name: &str| match acl.pattern {

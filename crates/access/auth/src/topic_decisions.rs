@@ -21,8 +21,9 @@ pub(crate) struct TopicDecisions {
 }
 
 impl TopicDecisions {
-    /// Like [`daybook_state::access::AclIndex::decide`]. All queries must have the same principal and address, and in one state
-    /// the same roles.
+    /// Whether the rules allow or deny `query` on `name`, or `None` if none matches, as in
+    /// [`daybook_state::access::AclIndex::decide`]. All queries must have the same principal and address, and in one
+    /// state the same roles.
     pub fn decide(&mut self, state: &Arc<AccessState>, query: AclQuery<'_>, name: &str) -> Option<Permission> {
         if self.made_in.as_ptr() != Arc::as_ptr(state) {
             *self = Self { made_in: Arc::downgrade(state), ..Self::default() };

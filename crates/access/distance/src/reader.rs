@@ -4,6 +4,10 @@
 //! Its [`Distance`] has its lag, its rates, the time until it catches up or loses records, and a status. The same type
 //! describes one partition, one topic and the whole reader, and this file has the rules by which the parts are
 //! combined.
+//!
+//! A *source* copies another system into topics, and a *sink* sends rows to another system. A *standby* is a member in
+//! a second region. A reader *holds* records or changes if they are kept beyond their normal time because it has not
+//! read them.
 
 use std::cmp::Ordering;
 

@@ -3,6 +3,11 @@
 //!
 //! The sampler creates one every few seconds. Metrics, system tables and the HTTP API all present it. Rates are per
 //! second.
+//!
+//! A *reader* is anything that follows a log, such as a consumer group, a view or a sink. A [`Stuck`] item is a record
+//! that a reader cannot get past (`PoisonRecord`), an open transaction, messages that were set aside as undeliverable
+//! (`ParkedMessages`), a failing source whose replication slot keeps WAL in its database (`IdleSlot`), another failed
+//! reader, or a table or a view that is far behind (`SlowReader`).
 
 use std::io;
 use std::sync::Arc;

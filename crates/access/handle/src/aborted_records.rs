@@ -2,6 +2,9 @@
 //!
 //! Aborted records stay in the log. A Kafka fetch stops at the last stable offset and returns the list from [`ShardHandle::aborted`],
 //! which the client uses to skip them. For SQL, `visible.rs` skips them.
+//!
+//! A `Tail` is the in-memory state of a partition's end, and `tail.stable` is its last stable offset: the first offset
+//! of the oldest open transaction, or else the end.
 
 use std::ops::Range;
 

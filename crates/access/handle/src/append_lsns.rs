@@ -21,6 +21,8 @@ impl ShardClient {
         let mut marks: Vec<(Offset, Lsn)> = Vec::new();
         let mut lsns = Vec::with_capacity(offsets.len());
         for offset in offsets {
+            // One call returns at most `APPEND_LSNS_MAX` marks. If that list was full and `offset` is beyond its last
+            // mark, fetch the next ones.
             if lsns.is_empty() || marks.get(APPEND_LSNS_MAX - 1).is_some_and(|(first, _)| first < offset) {
                 marks = self.append_lsns(partition, *offset..last.next())?;
             }

@@ -48,7 +48,8 @@ struct ShardGate {
 }
 
 impl ConsistentPrefix {
-    /// The gate with which `shard` must be started.
+    /// The gate with which `shard` must be started. The shard asks it before it applies an entry, and waits while the
+    /// gate does not admit that entry.
     pub fn gate(&self, shard: ShardId) -> Arc<dyn ApplyGate> {
         Arc::new(ShardGate { prefix: self.clone(), shard })
     }
@@ -96,6 +97,8 @@ impl ApplyGate for ShardGate {
     fn admits(&self, entry: &Entry) -> bool {
         let Some(main) = self.prefix.main_of_standby() else { return true };
         if self.shard == MAIN {
+            // The closure returns how far the local replica of a data shard has applied, or `None` if it is not waited
+            // for.
             return main.has_referenced_entries(entry, |shard| {
                 let replica = self.prefix.progress(shard)?;
                 (!replica.is_empty && !replica.votes()).then_some(replica.applied)

@@ -3,6 +3,10 @@
 //! An ordinary partition is led by the leader of the main shard. A *spread* partition stores its records in a data
 //! shard, and is led by the leader of that shard. These methods hide the difference from the code that serves
 //! consumers.
+//!
+//! The *main shard* is the Raft group of all members, and a *data shard* is a further group of a few members. Only a
+//! spread partition has a `placement`, which names its data shard. The `stager` of a data shard accepts its writes, and
+//! exists only on its leader.
 
 use daybook_command::ProposeError;
 use daybook_types::{PartitionId, ShardId, Term};

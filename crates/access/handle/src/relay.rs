@@ -99,7 +99,8 @@ impl Link {
     /// two logs do not agree.
     async fn prepare(&self) -> Option<watch::Receiver<OrderProgress>> {
         // Wait until the main shard has recorded this term. Elections of the data shard assume that no ordered batch is
-        // from a later term than the recorded one.
+        // from a later term than the recorded one. The shard must also be *formed* (its first set of replicas is
+        // complete), and not *abandoned* (given up by an operator).
         let term = self.replica.terms.term.unwrap_or_default();
         self.until(|info| info.is_formed && !info.is_abandoned && info.term() >= term).await;
         let progress = self.main.order_progress(self.replica.id())?;

@@ -3,6 +3,8 @@
 //! The answer is always the main shard, because it orders all writes. The methods differ only in their names, which
 //! record what each caller needs. Data shards only store records, and are found through the handle of the main shard
 //! (`data_shards.rs`).
+//!
+//! A *shard* is one Raft group with its log and state. The *main shard* is the one that every member has.
 
 use std::sync::Arc;
 

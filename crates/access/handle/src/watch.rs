@@ -13,6 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Waits for a change of any of several partitions.
 #[derive(Debug, Default)]
 pub struct Watch {
+    /// The signal that each watched partition sets when it changes.
     appearance: Appearance,
     polls: bool,
 }

@@ -23,6 +23,8 @@ impl Registry {
     /// `NotDeleted` unless they were soft deleted before.
     pub async fn delete(&self, subject: &str, deletion: Deletion) -> Result<Vec<SchemaVersion>, RegistryError> {
         let Deletion { version, is_permanent, is_forced } = deletion;
+        // The closure returns the answer and the change to propose. The flag of `version` and `versions` says whether
+        // soft deleted versions count. So `latest` in a soft deletion is the latest one that is not deleted.
         let changed = self.change(subject, move |subject| {
             let mut chosen = match version {
                 Some(which) => vec![subject.version(which, is_permanent || which != WhichVersion::Latest)?],

@@ -19,7 +19,8 @@ const SEARCHED_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// The byte 0 and an id, or the byte 1 and a GUID.
 const PREFIX_BYTES: [usize; 2] = [5, 17];
 
-/// `deleted` is in ascending order.
+/// Fails if a record may need a schema of the `deleted` versions, which must be in ascending order. A schema that
+/// another version of the subject still has is not lost, and is not searched for.
 pub(crate) fn check_unused(subject: &SubjectReader, deleted: &[SubjectVersion]) -> Result<(), RegistryError> {
     let SubjectReader { shard, name, state } = subject;
     let kept =
@@ -41,7 +42,9 @@ pub(crate) fn check_unused(subject: &SubjectReader, deleted: &[SubjectVersion]) 
     Ok(())
 }
 
-/// A subject that is named after a record type can be used in any topic.
+/// Whether records of `topic` may have a schema of `subject`. A subject `NAME-key` or `NAME-value` belongs to the topic
+/// `NAME`, and to the topics whose configs name it. Any other subject is named after a record type, and can be used in
+/// any topic that is not internal.
 fn may_use(topic: &Topic, subject: &str) -> bool {
     let Some(named) = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")) else {
         return !topic.settings.internal;

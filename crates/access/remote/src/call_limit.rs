@@ -2,6 +2,8 @@
 //!
 //! Each running call has a socket in both processes. Without a limit, the statements of many clients could take the
 //! file descriptors that the node needs for its log.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks.
 
 use daybook_world::DescriptorShares;
 use parking_lot::{Condvar, Mutex};

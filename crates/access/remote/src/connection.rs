@@ -4,6 +4,11 @@
 //! definitions, and a call for each would be too slow. So this side keeps copies of them, and fetches one again only
 //! when its counter in shared memory has changed. Background threads wait for changes in the node, and wake the views
 //! that watch them.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. The *shard* is the replicated log
+//! with its state. *Definitions* are the named SQL objects, such as tables, views, sources and sinks. *Erasures* are
+//! the recorded removals of personal data. A member is *outdated* if it has had no leader for so long that it must
+//! refuse clients.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -256,7 +261,8 @@ impl ShardConnection for Connection {
     }
 
     fn query(&self, query: Query) -> Answer {
-        // An idle view asks this whenever a statement needs it at a later LSN.
+        // `CutsAfter` asks how the partitions of `topics` have advanced after `lsn`. An idle view asks this whenever a
+        // statement needs it at a later LSN. If the counters show no change, the call is saved.
         if let Query::CutsAfter(lsn, topics, _) = &query
             && !topics.iter().any(|topic| self.counters.may_have_changed(*topic, *lsn))
         {

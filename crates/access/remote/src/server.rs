@@ -2,6 +2,11 @@
 //!
 //! The table below declares each request with its handler: copies of the metadata, waits for changes, reads and
 //! proposals. The handlers block, so they run on threads that serve nothing else.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. The *shard* is the replicated log
+//! with its state. *Definitions* are the named SQL objects, such as tables, views, sources and sinks. *Erasures* are
+//! the recorded removals of personal data. A member is *outdated* if it has had no leader for so long that it must
+//! refuse clients.
 
 use std::io;
 use std::pin::pin;

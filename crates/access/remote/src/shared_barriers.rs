@@ -5,6 +5,10 @@
 //!
 //! Invariant: a barrier shares only a call that begins after it has arrived. The answer to a running call can be from
 //! before a write that the session has already seen acknowledged.
+//!
+//! A *read barrier* waits until this member has applied all writes that were acknowledged before it, as with Raft's
+//! ReadIndex. The sessions run in the SQL process, a child of the node, and the *shard* (the replicated log) runs in
+//! the node.
 
 use std::io;
 use std::sync::mpsc;

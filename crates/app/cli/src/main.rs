@@ -26,7 +26,8 @@ use daybook_client::{error_advice, profiles};
 use crate::arguments::{Arguments, Command};
 
 /// Millions of small keys are allocated and freed between checkpoints. glibc's allocator spends 20% more time on them
-/// than mimalloc, which this one uses, and does not release the memory.
+/// than mimalloc, which this one uses, and does not release the memory. In the child process that runs SQL, which is
+/// named `daybook-sql`, this allocator also counts the memory, so that limits can be enforced.
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator { process_name: c"daybook-sql" };
 
@@ -53,7 +54,8 @@ fn main() -> ExitCode {
 
 fn parse_arguments() -> anyhow::Result<Arguments> {
     let mut arguments = Arguments::try_parse().unwrap_or_else(|error| help::exit(error));
-    // These commands are not clients of a running server.
+    // These commands are not clients of a running server, so they ignore the *profile*, a saved set of addresses and
+    // credentials.
     if let Command::Serve(_) | Command::SqlProcess | Command::Demo(_) | Command::Profile(_) | Command::Test(_) =
         arguments.command
     {

@@ -3,6 +3,9 @@
 //! The shares are fixed. The index store cannot resize its cache, and with shares that followed the load, reads could
 //! delay writes. The records that are not in segment files yet get the largest, because they determine the peak under a
 //! write load. `docs/guides/operations.md` lists the shares.
+//!
+//! The *index store* is the key-value store in which a checkpoint saves all state other than records. A *segment* is a
+//! file with records of one partition.
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheBudget {

@@ -1,5 +1,8 @@
 //! Why the engine cannot open a data directory, for example because another process uses it, or because its files are
 //! damaged. `Daybook::open` returns this error.
+//!
+//! A *checkpoint* is the saved state from which a start continues by replaying the log. It is in the *index store*, an
+//! embedded key-value store. The *apply rules* are the numbered version of what each command in the log does.
 
 use std::path::PathBuf;
 
@@ -36,12 +39,14 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the checkpoint of another member would remove the cause.
+    /// Whether the cause is damage that the member can repair by replacing its checkpoint with that of another member.
+    /// That does not help against a damaged WAL, or against apply rules that this program does not support.
     pub fn is_checkpoint_damaged(&self) -> bool {
         match self {
             Self::Storage { source: OpenStorageError::Wal(_) | OpenStorageError::Damaged { .. }, .. }
             | Self::Checkpoint { source: RestoreError::Rules(_), .. } => false,
-            // The version of the data directory is supported, and it determines that of the index store.
+            // The version of the data directory is supported, and it determines that of the index store. So another
+            // version in the index store can only be damage.
             Self::Storage { source: OpenStorageError::Index(KvError::Version { .. }), .. } => true,
             Self::Storage { source: OpenStorageError::Disk(error), .. } => daybook_world::is_damage(&error.source),
             Self::Storage { source, .. } => source.kind() == FaultKind::Corrupt,

@@ -16,6 +16,10 @@
 //! - `runner.rs`: the steps of one fold, and when it is built again.
 //! - `input.rs`: reading the category. `checkpoint.rs`: the stored states.
 //! - `erasure.rs`: erasing in the states of folds that do not run.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *position* of an event is its number in the order of all events. An *erasure* permanently
+//! removes chosen records, usually those of one person. A *scavenge* removes deleted events from the disk.
 
 mod checkpoint;
 mod erasure;

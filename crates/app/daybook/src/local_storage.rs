@@ -4,6 +4,10 @@
 //! the copies in the write-ahead log and the index store. Their code is in a lower layer, which knows only the trait
 //! `LocalStorage`. This file implements it: it writes a checkpoint, replaces those files, and lists what still holds
 //! old ones.
+//!
+//! The *index store* is the key-value store in which a checkpoint saves all state other than records. A *shard* is one
+//! replicated log with its files: shard 0, which every node has, or this node's *replica* of a *data shard*, which
+//! stores the records of some partitions. A *fold* is a stored state that an embedding program computes from events.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -2,6 +2,10 @@
 //!
 //! It opens the shard's write-ahead log, index store and segments, restores its state from the last checkpoint, and
 //! starts its thread. Shard 0 has one budget for memory, and all replicas divide a second one among them.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. The *index store* is the key-value store in which a
+//! checkpoint saves all state other than records.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -84,6 +88,8 @@ impl OpenShard {
         let Storage { files, wal, kv, .. } = &storage;
         let stores = ShardStores { files: Arc::clone(files), wal: Arc::clone(wal), index: Arc::clone(kv) };
         let pins = Pins::new(&data.path.join(Storage::shard_dir(id)), kv).with_tier(tiered_disk).reporting_to(files);
+        // The handle is made before the shard takes ownership of the state. It can propose once it is `connected`
+        // below.
         let handle = ShardHandle::read_only(id, state.derived(), Arc::clone(files));
         budget.limit_caches(&handle);
 
@@ -144,6 +150,7 @@ pub(crate) fn open_storage(
         SHARD => DiskSpace::with_reserve(&disk, &dir, data.pending.new_part())?,
         _ => DiskSpace::new(&disk, &dir, data.pending.new_part()),
     };
+    // A crash can have interrupted the replacement of this shard's files by a snapshot from another member.
     data.complete_installation(id)?;
 
     let kv = Arc::new(Storage::open_index(&disk, &data.path, &dir, options.kv).map_err(cannot_open)?);

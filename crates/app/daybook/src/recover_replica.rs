@@ -6,6 +6,10 @@
 //!
 //! The last checkpoint completes the change. Until then it can be repeated, and the replica cannot be elected, because
 //! its log ends before the term that shard 0 has recorded.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. The *lost offsets* are those that shard 0 has
+//! assigned to records which the remaining replica does not have.
 
 use std::io::{self, Error};
 use std::sync::Arc;

@@ -27,6 +27,7 @@ pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::R
         tracing::warn!("the issuer of security.jwks may give every role; list its roles in security.jwt_roles");
     }
     match exposed_listener(settings) {
+        // Clients have a way to sign in: a stored user, a JWT issuer, or an administrator named in the settings.
         _ if access.has_identities() => {}
         Some(listener) if settings.security.allow_anonymous => {
             tracing::warn!(
@@ -53,6 +54,8 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
     let names = names.map(|name| name.strip_prefix("User:").unwrap_or(name)).filter(|name| !name.is_empty());
     let expects_users = security.admin_password.is_some() || security.admin_password_file.is_some();
     Ok(AccessOptions {
+        // An *open* node lets every client do everything. If this is false, the node is never open, even while its log
+        // has no users.
         open_without_users: !expects_users && (security.allow_anonymous || exposed_listener(settings).is_none()),
         allow_anonymous: security.allow_anonymous,
         audit: security.audit,
@@ -60,6 +63,7 @@ pub(crate) fn options(settings: &Settings) -> anyhow::Result<AccessOptions> {
         audit_statements: security.audit_statements,
         administrators: names.map(str::to_owned).collect(),
         issuers: issuer_settings::issuers(settings)?,
+        // *Staff* are the people who sign in to the console through OpenID Connect.
         staff: issuer_settings::staff(settings),
         session_max: (security.session_max_ms > 0).then(|| Duration::from_millis(security.session_max_ms)),
         sign_in_failures_max: security.sign_in_failures_max,

@@ -6,6 +6,9 @@
 //!
 //! Stored tables and materialized views have checkpoints of their own, which are *dumped* into the backup too. A
 //! *stale* backup takes what this member has, without asking a leader.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. `data_shards.rs` pins those.
 
 mod data_shards;
 
@@ -99,6 +102,7 @@ async fn pin_current(State(sender): State<Sender>) -> Result<Json<PinnedCheckpoi
 
 /// The first offset of each partition that the log has now, and that the checkpoint of a table may lack.
 fn needed_by_tables(sender: &Sender) -> Vec<(PartitionId, Offset)> {
+    // `holds().own()` has the offsets up to which the tables and views of this member have stored their input.
     let stored = sender.views.as_ref().and_then(|views| views.holds().own());
     let needed = stored.iter().flat_map(|stored| stored.of_tables());
     needed.map(|(partition, first)| (partition, first.max(start_of(sender, partition)))).collect()

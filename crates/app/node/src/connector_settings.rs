@@ -1,7 +1,8 @@
 //! The lists of all kinds of sources and sinks that this program has. A new connector needs one line here.
 //!
 //! Only this crate depends on all connectors, so it passes the lists to the runtimes and to SQL. This file also turns
-//! the settings into the rules for connectors, such as which secrets and files a definition may use.
+//! the settings into the rules for connectors, such as which secrets and files a `CREATE SOURCE` or `CREATE SINK` may
+//! use.
 
 use std::path::PathBuf;
 
@@ -39,11 +40,14 @@ pub(crate) fn source_kinds() -> Vec<SourceKind> {
     daybook_connector_api::source::source_kinds(UPSTREAM_KINDS)
 }
 
-/// Whether the kind of sink with this name declares [`TargetKind::keeps_earlier_rows`].
+/// Whether the target of this kind of sink can still have a row after the sink has deleted it, as a Kafka topic or a
+/// file does ([`TargetKind::keeps_earlier_rows`]).
 pub(crate) fn sink_keeps_earlier_rows(name: &str) -> bool {
     TARGET_KINDS.iter().any(|kind| kind.keeps_earlier_rows && kind.names.contains(&name))
 }
 
+/// The options that `CREATE CONNECTION` accepts for each kind of sink and source. A *connection* is a named SQL object
+/// with the address and the credentials of another system.
 pub(crate) fn connection_kinds() -> Vec<ConnectionKind> {
     let of_sinks =
         TARGET_KINDS.iter().map(|kind| ConnectionKind { names: kind.names, options: kind.connection_options() });
@@ -63,6 +67,8 @@ pub(crate) fn connector_policy(settings: &Settings) -> ConnectorPolicy {
     }
 }
 
+/// Where the keys are that encrypt the secrets in stored SQL statements: the file that the operator has set, and the
+/// node's own file in its data directory.
 pub(crate) fn secret_keys(settings: &Settings) -> SecretKeys {
     SecretKeys {
         configured_file: settings.secrets.key_file.clone(),
@@ -80,6 +86,8 @@ pub(crate) fn checked_secret_keys(settings: &Settings) -> anyhow::Result<SecretK
     Ok(keys)
 }
 
+/// The rules for SQL statements that use files. They name the directories and the bucket (`tier.url`) that have the
+/// server's own data and secrets.
 pub(crate) fn file_options(settings: &Settings, own_bucket: Option<String>) -> FileOptions {
     let own = [
         Some(&settings.data),

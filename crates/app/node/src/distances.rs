@@ -3,6 +3,9 @@
 //! The sampler regularly measures the *distances* of all readers: how far each is behind, and how long it has until
 //! retention removes unread records. It reads most from the shard. The positions of views and sinks are in the SQL
 //! process, so they come through this file, as do the figures about share groups and the disk.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. A *reader* is anything that
+//! follows a log, such as a consumer group, a view or a sink.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! Nothing is changed. Without the index store, it is unknown which files are current and which records were deleted, so
 //! every intact record is returned. One segment is in memory at a time.
+//!
+//! `daybook log export` calls this. The *index store* is the key-value store in which a checkpoint saves all state
+//! other than records. Records are in the *segment* files of each partition, and the newest ones only in the WAL. Old
+//! segments can be in a bucket (the *tier*), and the directory then has only a list of their chunks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -129,6 +133,7 @@ fn export_log(disk: &dyn Disk, dir: &Path, each: Output<'_>) -> anyhow::Result<(
     if let Some(error) = daybook_wal::scan(disk, dir).find_map(Result::err) {
         each(Exported::Damage(error.to_string()))?;
     }
+    // `entries` is the intact beginning of the log, and `lost_entries` are the intact entries after a gap.
     let log = Salvage::plan(disk, dir, None)?;
     for entry in log.entries().chain(log.lost_entries()) {
         let entry = entry?;

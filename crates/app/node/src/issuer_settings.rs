@@ -3,6 +3,10 @@
 //! An *issuer* is an identity provider whose JSON Web Tokens (JWTs) clients can present instead of a password. The
 //! OpenID Connect provider is the one to which the console sends a browser for signing in. Mistakes in the settings
 //! fail the start, but a provider that is down does not.
+//!
+//! A `Holder` says who the subject of a token is: a customer of an application (`EndUser`) or a person who uses the
+//! console (`Staff`), neither of whom is a stored user; a stored user (`StoredUser`); or the user with that name,
+//! whether stored or not (`AnyUser`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

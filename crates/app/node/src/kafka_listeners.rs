@@ -34,7 +34,9 @@ pub(crate) fn advertised(settings: &Settings, listen: &Address, configured: Opti
     let named = configured.into_iter().chain([listen]).find(|address| !address.is_wildcard());
     Advertised {
         host: named.map_or_else(|| member_host(settings), |address| address.host.clone()),
+        // 0 stands for the port that was bound.
         port: configured.map_or(0, |address| address.port),
+        // If the operator has named no host, the one at which a client has arrived may replace `host`.
         follows_arrival: named.is_none(),
     }
 }

@@ -10,6 +10,10 @@
 //! - Without a leader: `stale_read_limit`.
 //! - Data shards: `replicas` creates, reopens and deletes the replicas, and `replica` runs one.
 //! - Damage: `scrub` finds it, and `replace_state` replaces an unusable checkpoint.
+//!
+//! The *engine* opens the data directory and runs the log. The *tier* keeps data in a bucket. The *member port* is
+//! where the other members connect. A *data shard* is a further Raft group, which stores the records of some
+//! partitions.
 
 mod copied_directory;
 mod local_member;

@@ -72,6 +72,8 @@ pub(crate) fn begin(
             let mut replica = ShardState::restore(&shard.kv)?;
             mismatches.extend(state.align_replica(id, &mut replica, shard.uncommitted_term)?);
 
+            // Record this node as the only replica of the data shard. That gives the replica a new identity, and names
+            // the entry as which its aligned state must be stored.
             let (member, entry) = state.adopt_data_shard(id, node, last_entry(&shard)?);
             store(&shard, replica, entry)?;
             data.set_incarnation(id, member.incarnation)?;

@@ -3,6 +3,9 @@
 //!
 //! Series of topics, groups and views are computed from the current state into a new recorder, so they end when their
 //! object is removed.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. A *source* is a job that copies
+//! another system, such as a database, into topics. The *sampler* regularly measures the lag of all readers.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +45,8 @@ impl NodeMetrics {
         merge(&(self.recorded_without_dropped_sources() + &current.handle().render() + &of_sql.unwrap_or_default()))
     }
 
-    /// The recorder cannot remove a series.
+    /// The recorded metrics without the lines of sources that no longer exist. The recorder itself cannot remove a
+    /// series.
     fn recorded_without_dropped_sources(&self) -> String {
         const LABEL: &str = "{source=\"";
         let definitions = self.shards.of_metadata().definitions();

@@ -4,6 +4,10 @@
 //!
 //! The chosen standby begins the new timeline (`begin`), and every other member moves to it (`follow`). The member file
 //! records that this has started, and the member cannot run until it has ended. Every step can be repeated after a crash.
+//!
+//! A *standby* is a member in a second region that receives the log but has no vote. The *member file*, `member.toml`,
+//! has what a node must know before it can read its log. An *incarnation* is the number that identifies one replica of
+//! a data shard.
 
 mod begin;
 mod follow;
@@ -69,6 +73,8 @@ fn complete(member: &StoppedMember, mut promotions: Vec<PromotionId>) -> anyhow:
         file.replace_state_from.clear();
         file.may_have_lost_writes = false;
         file.unsynced_boot = None;
+        // The new state can still have deleted events on disk, so the last scavenge, which removes them, must run
+        // again.
         file.scavenged = 0;
     })?)
 }

@@ -3,6 +3,10 @@
 //!
 //! A restore leaves them in a file. The first start repeats them, and removes the file when the segments are rewritten.
 //! Until then no client is served, because a Kafka fetch returns the stored bytes.
+//!
+//! An *erasure* permanently removes chosen records, usually those of one person. A rule with `fields` removes only
+//! those fields, and keeps the records. An erasure with a `parent` was added by the server for derived data, and is not
+//! repeated, because the restored views add their own.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

@@ -31,6 +31,8 @@ pub(crate) struct ClusterHolds {
 }
 
 impl Holds for ClusterHolds {
+    /// The first offsets that must be kept, given what a majority of the voters and the bucket have stored. `None`
+    /// while that is not known.
     fn held(&self) -> Option<HeldRecords> {
         let held = self.sql.holds.held(&self.copies(), &self.shard.definitions())?;
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
@@ -40,6 +42,7 @@ impl Holds for ClusterHolds {
     /// others.
     fn held_here(&self) -> Option<HeldRecords> {
         let mut copies = Copies { has_bucket: false, ..self.copies() };
+        // `own` is the report of this member's SQL process, and `is_kept` means that it maintains tables and views.
         if self.sql.holds.own()?.is_kept() {
             copies.members.retain(|(node, _)| *node == self.shard.node());
         }
@@ -48,10 +51,14 @@ impl Holds for ClusterHolds {
         Some(HeldRecords { for_tables: held.for_tables, for_views: held.for_all })
     }
 
+    /// The first time at which a view of this member must retract an event of `topic` because of its `$maxAge`.
     fn first_expiry(&self, topic: TopicId) -> Option<daybook_types::TimestampMs> {
         self.sql.holds.own()?.first_expiry(topic)
     }
 
+    /// Whether a table with a key or a materialized view reads the records of `topic`. `topics.named` has the topics
+    /// that a view reads directly, each with whether it needs every record. A topic has *moved* if a table that a
+    /// source copies from a database has got another topic since the view was created.
     fn has_relation(&self, topic: &Topic) -> bool {
         let definitions = self.definitions.current();
         let name = topic.name.as_str();
@@ -85,6 +92,9 @@ impl Holds for ClusterHolds {
             || bindings.any(|binding| binding.topics.named.get(topic) == Some(&true))
     }
 
+    /// Those of `topics` from which `removal` could take the input of a table or a view that is not on a majority of
+    /// the voters. A trim concerns all of them, a scavenge of deleted events only those that need every record, and the
+    /// deletion of a topic only views, which keep their state after it.
     fn lacking(&self, removal: Removal, topics: &[TopicId]) -> BTreeSet<TopicId> {
         let lacks = match removal {
             Removal::Trim => StoredOffsets::lacks_reader,

@@ -2,6 +2,10 @@
 //!
 //! These commands need the state that the shard would have after a start, but without consensus. `StoppedShard` reads
 //! the checkpoint and the entries after it, and can apply them up to a chosen LSN to make a new checkpoint.
+//!
+//! A *shard* is one Raft log with its state: shard 0, or a *data shard*, which stores some partitions. The *index
+//! store* is the key-value store in which a checkpoint saves all state other than records. The *tier* is the bucket,
+//! which can have old segment files, and later entries than this node (`BucketLog`).
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Reports the state of the server to systemd, for a unit with `Type=notify`; see sd_notify(3).
 //!
 //! `systemctl restart` returns when the server reports that it is ready, and a script then restarts the next member. So
-//! the server reports that only when `/readyz` succeeds. The ready line is too early: a member that prints it can still be
-//! copying data. A recovery, or the wait for other members, has no time limit. Meanwhile, `systemctl status` shows the reason.
+//! the server reports that only when `/readyz` succeeds. The *ready line*, which the server prints with its addresses,
+//! is too early: a member that prints it can still be copying data. A recovery, or the wait for other members, has no
+//! time limit. Meanwhile, `systemctl status` shows the reason.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,6 +1,8 @@
 //! Signs the requests to an Iceberg catalog with AWS Signature Version 4.
 //!
-//! Invariant: a signed request contains the session token, so the role of the server is used only for hosts of AWS.
+//! The Iceberg sink uses this for `auth = 'aws_iam'`. The key comes from the options of the sink, or else from the
+//! *role of the server*, which means the AWS credentials of the machine. A signed request contains the session token,
+//! and a user chooses the URL. So the role is used only for the hosts of Glue and S3 Tables.
 
 use std::sync::Arc;
 

@@ -27,6 +27,8 @@ pub const PART_BYTES: u64 = 8 << 20;
 pub struct ObjectClient {
     pub store: Arc<dyn ObjectStore>,
     pub(crate) provider: Provider,
+    /// Set for Azure with a shared access signature, which may not permit the library's batch request. It deletes each
+    /// object with a separate request.
     pub(crate) sas_deletes: Option<Arc<SasDeletes>>,
 }
 

@@ -1,8 +1,8 @@
 //! The address of a bucket, such as `s3://backups/prod`, and the options for reaching it: the endpoint, the credentials
 //! and the encryption.
 //!
-//! They come from the server's settings or from the options of a SQL statement. The types check their text when it is
-//! parsed, so a mistake is reported before any request is sent. `connect.rs` makes a client from them.
+//! They come from the server's settings or from the options of a SQL statement. The types here do not check their text.
+//! For the server's settings, `daybook-settings` does that when it parses them. `connect.rs` makes a client from them.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -3,6 +3,10 @@
 //! A *standby* is a member in a second region, which receives the log with some delay. If the primary region is lost,
 //! so are the writes that no standby has yet. The contract states how long that delay may be, and this file compares it
 //! with the measured lag.
+//!
+//! A *contract* is a requirement in the configs of a topic, which `daybook check` reports as met or missed. The lag of
+//! each standby is measured like that of a consumer, so standbys are among the `readers`. `self.met` builds a
+//! successful check, whose fields are then replaced.
 
 use super::{Clause, ContractCheck, ContractResult, MeasuredTopic, duration_text};
 use crate::{Reader, ReaderKind};

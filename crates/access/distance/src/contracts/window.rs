@@ -4,6 +4,10 @@
 //! Several configs remove records, and the shortest decides. For example, with a `retention.ms` of one day, a
 //! `retention.bytes` of 1 GB and writes of 1 MB per second to the busiest partition, the window is 1,000 seconds. If
 //! the window is too short, the check names the configs to raise, and their values.
+//!
+//! A *contract* is a requirement in the configs of a topic, and each part of it is a `Clause`. `Replay` requires that
+//! all records can be read again for some time. `Outage` requires that a reader, such as a consumer group, can be down
+//! for some time without losing records.
 
 use super::{Clause, ContractCheck, ContractResult, MeasuredTopic, duration_text};
 use crate::ReaderKind;
@@ -49,7 +53,8 @@ impl<'a> Window<'a> {
     }
 
     /// The window as it applies to one kind of reader. It can be longer for sinks, views and tables, because retention
-    /// by age waits for them up to a limit.
+    /// by age waits for them up to a limit. The default of that limit is lower with access rules, because a user who
+    /// may not alter the topic can then have a sink of it.
     pub fn for_reader(&self, kind: ReaderKind, has_access_rules: bool) -> Self {
         let mut limits = self.limits.clone();
         if kind.holds_retention() {

@@ -3,6 +3,11 @@
 //!
 //! Reads call the handle directly. A proposal under a lease or under advisory locks gets a check as its first command,
 //! so that apply skips it if the proposer has lost that right.
+//!
+//! A *shard* is one replicated log with its state, and *apply* is the step in which each member executes a committed
+//! command. A *lease* is the right of one member to run a sink or similar work. A `fenced` handle has its proposals
+//! refused in every other Raft term. A `Stage` says how far a write must have come before it is answered, from accepted
+//! in memory to applied.
 
 use std::sync::Arc;
 

@@ -7,6 +7,11 @@
 //! The main shard queues a *decision* for each batch, which the data shard later *places* by appending or discarding
 //! the batch. An order also reports which decisions are placed, so that the main shard can forget them. One without
 //! headers is sent only for that purpose.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions. Only the *main shard*, the group of all
+//! members, may assign offsets. This code runs on the leader of the data shard. In `Link`, `main` and `replica` are the
+//! handles of the two shards. `OrderProgress` is the main shard's record of this data shard: `ordered` is the first
+//! batch that it has not ordered, and `at` the last entry that was reported to it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

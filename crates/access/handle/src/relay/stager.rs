@@ -3,6 +3,11 @@
 //! It *stages* the batches: the data shard stores each under a number, without offsets. The relay then has the main
 //! shard *order* them, and broadcasts the answers. The stager picks those with its numbers, and returns them to the
 //! producer. If too many bytes are waiting, it makes the producer wait, because a refusal could reorder its batches.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions. Only the *main shard*, the group of all
+//! members, may assign offsets, which is called ordering. The data shard then *places* the batch, by appending it to
+//! its partition or discarding it. The *relay* is the service on the leader of the data shard that proposes these two
+//! steps.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //!
 //! Only three members store such a partition, but queries and views run on all. The request also says how far the
 //! reader's main shard has come, so that the replica can tell whether it is behind.
+//!
+//! A *data shard* is a Raft group that stores the records of some partitions. The *main shard*, which every member has,
+//! assigns their offsets. A request asks for batches, for the first record at a time, for the latest timestamp, for
+//! *summaries* (batches without their records), or for the *layout* (how the records are stored).
 
 use std::ops::Range;
 

@@ -2,6 +2,9 @@
 //!
 //! The server *pins* a checkpoint, which keeps its files from being deleted, and this command downloads them over HTTP.
 //! An earlier backup in the directory is replaced only when the new one has been verified.
+//!
+//! A server has one log (*shard 0*), and can have *data shards*, which store the records of some partitions. Each shard
+//! has its own pin. The `Origin` of a backup is its cluster, and the LSN and the time of its checkpoint.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
 //! `daybook category` lists the categories of event streams, through the HTTP API. A category is the part of a stream's
-//! name before the first hyphen, such as `order` for `order-17`, and is also the topic that stores those streams.
+//! name before the first hyphen, such as `order` for `order-17`, and is normally also the topic that stores those
+//! streams. Streams whose names give no such topic are in shared topics.
 
 use clap::{Args, Subcommand};
 use daybook_client::http::Client;

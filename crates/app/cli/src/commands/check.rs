@@ -32,7 +32,8 @@ pub fn run(session: &Session, arguments: &CheckArguments) -> anyhow::Result<()> 
         _ => checks.iter().try_for_each(print_check),
     };
 
-    // A failed check is returned before an error of printing, because `main` treats a closed pipe as success.
+    // The results are ordered `Missed < Unknown < Met`. A failed check is returned before an error of printing, because
+    // `main` treats a closed pipe as success.
     let lowest = if arguments.strict { ContractResult::Met } else { ContractResult::Unknown };
     let failed = checks.iter().filter(|check| check.result < lowest).count();
     ensure!(failed == 0, "{failed} of {} failed", counted(checks.len() as u64, "check"));

@@ -3,6 +3,10 @@
 //!
 //! This file has the list of subcommands, the simple ones, and the table that `status` prints. The others have their
 //! own files in `cluster/`. Most send a request to the HTTP routes below `/cluster`.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. A *serving* member and a *standby* (a member in a
+//! second region) have no vote. The *apply rules* are the numbered version of what each command in the log does.
 
 mod can_stop;
 mod jobs;
@@ -149,6 +153,7 @@ pub fn run(session: &Session, arguments: ClusterArguments) -> anyhow::Result<()>
 }
 
 fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
+    // The server of `daybook restore --follow` only reads the bucket of another cluster, and has no other members.
     if let Some(following) = &status.following {
         print_line(&following.to_string())?;
         return status.hints.iter().try_for_each(|hint| print_line(hint));
@@ -191,6 +196,8 @@ fn print_status(status: &ClusterStatus) -> anyhow::Result<()> {
     let ready = voters().filter(|member| member.problem.is_none()).count();
     let outlook = match ready.checked_sub(all / 2 + 1) {
         None => format!("writes need {}", all / 2 + 1),
+        // `spare` voters of shard 0 can fail. `weakest` returns that number for the data shard that survives the fewest
+        // failures (`None` if it is down), with its id.
         Some(spare) => match shards::weakest(status) {
             Some((None, _)) => shards::down_text(status),
             _ if spare == 0 => "writes stop if one of them fails".to_owned(),

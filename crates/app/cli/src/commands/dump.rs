@@ -3,6 +3,9 @@
 //!
 //! The server builds the script, in `SHOW DUMP`. With `--folder`, the definitions are written as the files of a project
 //! for `daybook apply` instead.
+//!
+//! *Definitions* are the named SQL objects, such as tables, views, sources and sinks. A *project* is a folder of SQL
+//! files.
 
 use std::path::PathBuf;
 

@@ -2,6 +2,10 @@
 //!
 //! The server compares the project with its definitions, in the statement `APPLY PROJECT`. These commands only read the
 //! files, and print the result.
+//!
+//! *Definitions* are the server's named SQL objects, such as tables, views, sources and sinks. `plan` shows what would
+//! be created, replaced or dropped, and `apply` does it. `test` runs each file in the folder `tests` on a temporary
+//! server.
 
 mod expectation;
 mod folder;

@@ -51,8 +51,9 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
     // Read now, because the path is lost when an upgrade replaces the file.
     let program = std::env::current_exe();
     let options = ServeOptions { is_supervised: arguments.supervised, is_announced: arguments.announced };
-    // A member that has fallen far behind fetches a snapshot of another member's data. To install it, the process
-    // executes itself again, which ends every reader of the old files. The ready line is printed only once.
+    // Some changes of the files are safe only while nothing reads them, such as installing a snapshot of another
+    // member's data, repairing the log, or continuing after a promotion. For those, the process executes itself again.
+    // The ready line is printed only once.
     let AfterServe::Restart { is_announced } = daybook_node::serve(&settings, options)? else { return Ok(()) };
     let flag = (is_announced && !arguments.announced).then_some("--announced");
     standard_error::flush();

@@ -1,6 +1,8 @@
 //! `daybook sink` inspects and repairs *sinks*, the jobs that send tables and views to other systems. A *parked* row is
 //! one that the target has refused, and that the sink has set aside. Each subcommand is one SQL statement, so it works
 //! on every member.
+//!
+//! A *token* is a short text, such as `0:1042`, that the server returns for a write, and that identifies it.
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};

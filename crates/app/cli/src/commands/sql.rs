@@ -73,6 +73,8 @@ pub fn run(session: &Session, arguments: &SqlArguments) -> anyhow::Result<()> {
     if work.as_of.is_some() {
         work.run_quietly("SET daybook.rebuild = on")?;
     }
+    // This token identifies a write, and is not a credential. Reads of the session then wait until they can see that
+    // write.
     if let Some(token) = &arguments.token {
         work.run_quietly(&format!("SET daybook.token = '{}'", token.replace('\'', "''")))?;
     }

@@ -105,6 +105,7 @@ fn readable_table(name: &str, statement: &str) -> anyhow::Result<TableDefinition
     if table.format != Format::Json && !table.format.is_whole() {
         bail!("the records of {name} need a schema, but only plain JSON, TEXT and BYTES can be described; {ADVICE}");
     }
+    // This is the envelope `CHANGES`, in which a record can also remove a row.
     if table.has_removals() {
         bail!("{name} has no key, and only Daybook understands the records that remove its rows; {ADVICE}");
     }

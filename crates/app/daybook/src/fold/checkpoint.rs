@@ -4,6 +4,10 @@
 //!
 //! Each commit has the changed states and the checkpoint that describes them. A power failure can lose the latest
 //! commits, but never a part of one.
+//!
+//! The *version* is a number that the program changes with the code of the fold. A *category* is the group of event
+//! streams whose names have the same part before the first hyphen, such as `order` for `order-17`. An *erasure*
+//! permanently removes chosen records, usually those of one person.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -30,7 +34,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Checkpoint {
     pub category: String,
     pub topic: IndexedTopic,
-    /// The last erasure in the category that the states obey.
+    /// The last erasure in the category when the states were computed. After a later one, they must be discarded.
     pub erasure: Option<Uuid>,
     /// The last record of the topic that was handled.
     pub last: EventMark,
@@ -194,7 +198,8 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     if rest.is_empty() { Ok(value) } else { Err(format!("{} bytes are left over", rest.len())) }
 }
 
-/// States may be irreplaceable, so a lack of descriptors, space or rights must not count as damage.
+/// Damaged states are deleted and built again, which is impossible if the log no longer has their events. So a lack of
+/// descriptors, space or rights must not count as damage.
 fn is_damage(error: &TablesError) -> bool {
     match error {
         TablesError::Unreadable { .. } => true,

@@ -5,6 +5,12 @@
 //! person. The server does not have the code of the fold, but must not leave its files. So the engine always runs this
 //! task, which removes every version whose category has had an erasure since its checkpoint. A running fold does that
 //! itself, and confirms it in its *claim*, the entry in the registry that reserves its directory.
+//!
+//! An *erasure* permanently removes chosen records, usually those of one person. It is complete only when each
+//! *location*, or place that can have a copy, has reported that it is clean. This task reports the LSN of the last
+//! erasure that is done in all folds. The *checkpoint* of a fold is stored with its states, and names the last erasure
+//! that they take into account. A *category* is the group of event streams whose names have the same part before the
+//! first hyphen, such as `order` for `order-17`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -76,6 +82,7 @@ pub(super) fn remove_if_erased(
 }
 
 fn erase(registry: &Registry) -> Result<(), FoldError> {
+    // Keep the data directory locked during the work. If the engine was closed, its files must not be changed.
     let Some(_locked) = registry.data.upgrade() else { return Ok(()) };
     let claims = registry.claims();
     let erasures = registry.store.shard().erasures();
@@ -93,6 +100,7 @@ fn erase(registry: &Registry) -> Result<(), FoldError> {
         }
     }
 
+    // The value of a claim is the LSN of the last erasure that its running fold has confirmed.
     let done = claims.values().copied().fold(erasures.last_lsn(), Lsn::min);
     report(registry, done, "a running fold has not discarded its state yet");
     Ok(())

@@ -1,5 +1,9 @@
 //! Why a *fold* cannot be registered or read. A fold is a function of the embedding program that computes a stored
 //! state for each key from the events of a category.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *position* of an event is its number in the order of all events. A *scavenge* removes deleted
+//! events from the disk.
 
 use std::path::{Path, PathBuf};
 

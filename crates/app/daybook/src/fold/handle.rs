@@ -2,6 +2,10 @@
 //! engine computes from the events of a category.
 //!
 //! A read notes where the log ends, and waits until the fold has published its states as of that point or a later one.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *position* of an event is its number in the order of all events. A *scavenge* removes deleted
+//! events from the disk. An *erasure* permanently removes chosen records, usually those of one person.
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -7,6 +7,10 @@
 //! index, which lists hidden and removed events too, and asks `$all` for each event that the ordinary read has omitted.
 //!
 //! All reads block.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The events of a fold's category are in the topic with that name. An *erasure* permanently removes
+//! chosen records, usually those of one person.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -104,6 +108,7 @@ impl Input {
         let filter = Filter { category: Some(self.category.clone()), ..Filter::default() };
         let page = self.read(first, &filter, BLOCK_POSITIONS_MAX)?;
 
+        // The index and the read can each stop at their limit, so the block ends where the shorter one does.
         let located_end = located.last().map_or(first, |last| last.position.next());
         let page_end = if let AllFrom::Position(next) = page.next { next } else { first };
         let end = located_end.min(page_end).clamp(first.next(), positions.end);
@@ -135,6 +140,8 @@ impl Input {
             return Ok(Meaning::Other);
         };
 
+        // A metadata stream, such as `$$order-17`, *describes* the stream `order-17`. A soft deletion is an event in
+        // it.
         if let Some(described) = stream.described() {
             let is_deletion = event.event_type == header::METADATA_TYPE
                 && StreamSettings::parse(&event.data).is_ok_and(|settings| settings.is_deleted());

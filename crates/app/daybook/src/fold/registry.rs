@@ -3,6 +3,10 @@
 //!
 //! The directory of a fold has one user at a time. That is the holder of the [`Claim`] on its name. If the name has no
 //! claim, it is the holder of the lock of all claims.
+//!
+//! An *erasure* permanently removes chosen records, usually those of one person. The task in `erasure.rs` cleans the
+//! directories without a claim, and a running fold cleans its own. A *step* of the [`Runner`] is one blocking piece of
+//! a fold's work, after which its progress is published.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -63,6 +63,8 @@ pub(super) async fn pin_all(local: &Local, main: &ShardHandle, allows_stale: boo
         io::Result::Ok(PinnedShard { shard, id, pin, log, allows_stale, runtime: Handle::current(), _held: held })
     };
 
+    // A shard has no data until it is *formed*, which means that its first set of replicas was completed. It has none
+    // either after an operator has *abandoned* it, giving up its records.
     let map = main.shard_map().borrow().clone();
     let formed: Vec<_> =
         map.shards.iter().filter(|(_, info)| info.is_formed && !info.is_abandoned).map(|(id, _)| *id).collect();

@@ -3,6 +3,11 @@
 //! timeline when it is promoted to an ordinary node.
 //!
 //! [`FollowFile`] names the work that is due, and changes only after that work is durable. Each step can be repeated.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. A *restore point* is a complete state in the
+//! bucket. A *timeline* is one branch of the cluster's history, as in PostgreSQL. An *erasure* permanently removes
+//! chosen records, usually those of one person.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! It downloads up to 32 MiB of the other cluster's log ahead, and passes entries to the local shard when `feed.rs`
 //! allows it. The entries are decoded, because the feed must see what they refer to: a data shard may not *place* a
 //! decision, such as the offsets of a batch, before shard 0 has made it.
+//!
+//! A write to a *data shard*, which is a Raft group that stores some partitions, has three steps. The data shard
+//! *stages* the batch, which stores it without offsets. Shard 0, the group of all members, makes a numbered *decision*
+//! about it. An entry of the data shard then *places* that decision, by appending or discarding the batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

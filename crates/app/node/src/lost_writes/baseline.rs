@@ -3,6 +3,11 @@
 //! It has the end of each partition, and a hash of each user, right and definition. A member of the lost region that
 //! returns compares its own state with it, and so finds the writes that the promotion has lost. The baseline is in the
 //! index store of shard 0, so snapshots copy it to the other members.
+//!
+//! In a *promotion*, a *standby* (a member in a second region) takes over after the primary region has failed, and the
+//! writes that it had not received are lost. The lost history and the new one are two *timelines* with a common
+//! beginning. *Definitions* are the named SQL objects, such as tables, views, sources and sinks. The *index store* is
+//! the key-value store in which a checkpoint saves all state other than records.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +46,8 @@ impl Baseline {
         let mut partitions = BTreeMap::new();
         for topic in state.catalog().topics() {
             for log in topic.partition_ids().filter_map(|id| state.log(id)) {
+                // If a data shard, which stores the records of this partition, lacks offsets that shard 0 has assigned,
+                // the kept records end where that gap begins.
                 let is_gap = |one: &&Mismatch| {
                     one.kind == MismatchKind::Lost && one.topic == topic.name && one.partition == log.id.index
                 };

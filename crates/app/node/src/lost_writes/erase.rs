@@ -3,6 +3,11 @@
 //! After a promotion, a member of the lost region keeps the records that the new region lacks in a file, until the
 //! operator deletes it. If a person is erased meanwhile, that file must lose their data too. This task rewrites it,
 //! reports that as one location of the erasure, and shows the files in the metrics.
+//!
+//! In a *promotion*, a *standby* (a member in a second region) takes over after the primary region has failed, and the
+//! writes that it had not received are lost. An *erasure* permanently removes chosen records, usually those of one
+//! person. Its *rules* say which records of a topic are removed or changed. It is complete only when each *location*,
+//! or place that can have a copy, has reported it as done. A *revocation* is a lost change that took a right away.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,11 @@
 //! It describes a state as named *facts*, one for each such item. The promoted standby stores a hash of each, and a
 //! returning member compares its own facts with those. Each fact also says whether it allows or restricts access, so
 //! that the operator is warned of a lost revocation.
+//!
+//! In a *promotion*, a *standby* (a member in a second region) takes over after the primary region has failed, and the
+//! writes that it had not received are lost. *Definitions* are the named SQL objects, such as tables, views, sources
+//! and sinks. For example, a rule that allows Ada to read a topic is a fact. If the promoted standby has it and the
+//! returning member does not, its removal was lost, and Ada can read again.
 
 use std::collections::BTreeMap;
 

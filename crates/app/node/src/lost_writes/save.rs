@@ -5,6 +5,10 @@
 //! operator.
 //!
 //! The member does not know which of its last entries were acknowledged, so it applies its whole logs first.
+//!
+//! A *standby* is a member in a second region, and its *promotion* lets it take over. *Shard 0* is the Raft group of
+//! all members, which has the metadata and assigns all offsets. A *data shard* is a further Raft group, which stores
+//! the records of some partitions. An *erasure* permanently removes chosen records, usually those of one person.
 
 use daybook::SHARD;
 use daybook_catalog::{AUDIT_TOPIC, Topic};

@@ -3,6 +3,10 @@
 //! A directory that has data already has its identity. An empty one needs a node id and a cluster id, so the node joins
 //! a cluster or founds one, as the settings say. The start is refused if that could do harm, for example if the node
 //! was removed, or if its bucket already has a cluster.
+//!
+//! `Remembered` is the content of the *member file*, `member.toml`, which has what a node must know before it can read
+//! its log. `in_cluster` is set once the node has joined another or was joined. A directory `is_new` while it has no
+//! identity. With `cluster.bootstrap`, empty nodes ask each other and decide which of them founds the cluster.
 
 use anyhow::{Context, bail, ensure};
 use daybook::{DataDir, DataDirLock, Identity, MEMBER_FILE, SHARD};

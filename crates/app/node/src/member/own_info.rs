@@ -2,6 +2,10 @@
 //!
 //! The region and whether a member only serves cannot change after it has joined. So the start fails if the settings
 //! contradict what the cluster has recorded.
+//!
+//! A *serving* member follows the log and answers clients, but has no vote. A *standby* is a member outside the primary
+//! region. A switchover or a promotion changes which region is the primary one, and so the roles. `rules_max` is the
+//! newest version of the *apply rules*, which define what each command in the log does, that this member accepts.
 
 use daybook_command::{DEFAULT_REGION, MemberId, MemberInfo, MemberProfile, MemberRefusal};
 use daybook_handle::ShardHandle;

@@ -1,8 +1,9 @@
 //! Empties the directory of a removed member, so that the node can join again.
 //!
-//! Kubernetes keeps the volume of a pod when a StatefulSet shrinks, and gives it to the next pod with that name. That pod
-//! must join. But Kubernetes also restarts a member that has just exited after its removal, and that one must not join.
-//! `cluster.rejoin_id` tells the two apart.
+//! Kubernetes keeps the volume of a pod when a StatefulSet shrinks, and gives it to the next pod with that name. That
+//! pod must join. But Kubernetes also restarts a member that has just exited after its removal, and that one must not
+//! join. `cluster.rejoin_id` tells the two apart: the directory is emptied only if that setting differs from its value
+//! when the node last worked as a member. The *member file* (`member.toml`, read as `Remembered`) stores that value.
 //!
 //! Invariants:
 //! - files are deleted only after a running member of the same cluster has confirmed the removal;

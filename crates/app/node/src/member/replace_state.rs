@@ -7,6 +7,10 @@
 //!
 //! A pull resets `scavenged`, the last *scavenge* that this member has completed. A scavenge removes deleted events
 //! from the files, and must run again because the sender of the snapshot may not have finished it.
+//!
+//! `install_snapshot` keeps the stored views. `replace_state` also removes them, because they were computed from the
+//! wrong state. A snapshot must reach at least `purged_lsn`, the last entry that the WAL no longer has, so that the WAL
+//! can continue it.
 
 use daybook::{DataDir, OpenError, SHARD};
 use daybook_cluster_api::SnapshotTarget;

@@ -2,6 +2,10 @@
 //! are rarely read, so damage could otherwise stay unnoticed until the other copies are damaged too.
 //!
 //! It only reads. Each store records what is found, and is repaired as if a client's read had found it.
+//!
+//! A *shard* is one replicated log with its files: the WAL, the *segments* with the records of its partitions, and the
+//! *index store*, a key-value store with all other state. Every node has shard 0 (`SHARD`), and can have replicas of
+//! further ones.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};

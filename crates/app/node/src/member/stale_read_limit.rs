@@ -103,6 +103,7 @@ impl StaleReadLimit {
             return (Duration::from_secs(lag_seconds as u64), self.as_standby);
         }
 
+        // `serves_stale_reads` is true on a standby: a member outside the primary region that has no vote.
         let age = self.up_to_date_at.unwrap_or(self.started_at).elapsed();
         match self.local.main.shard.serves_stale_reads() {
             true if self.up_to_date_at.is_none() => (self.age_at_start + age, self.as_standby),
@@ -129,6 +130,7 @@ impl StaleReadLimit {
     }
 }
 
+/// `waiting_for` names a reason, other than a failure, why the member should not get client requests now.
 fn receives_log(status: &ShardStatus) -> bool {
     is_alone(status) || (status.failure.is_none() && status.waiting_for().is_none())
 }

@@ -3,6 +3,9 @@
 //! A member normally opens its client ports only after it has caught up with a leader. A standby is needed most when
 //! there is none. So it opens them when it has applied its own log as far as before the restart. It then never shows
 //! older data than it has shown before.
+//!
+//! A *standby* is a member in a second region that receives the log but has no vote. `main` is shard 0, the log that
+//! all members have, and `replays_to` is the entry up to which it replays after the restart.
 
 use std::time::Duration;
 

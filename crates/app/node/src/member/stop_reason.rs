@@ -3,6 +3,10 @@
 //!
 //! Most need a change of files that is safe only while the shard is closed, so the next start makes it. For shard 0,
 //! the whole member stops or restarts. A replica of a data shard is reopened alone.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. *Pulling* a snapshot means downloading the state of
+//! another member.
 
 use daybook_cluster_api::LocalShard;
 use daybook_command::{MemberStatus, Role, ShardStatus};

@@ -3,6 +3,11 @@
 //! While this member was down, a standby may have been promoted. If its region simply started again, it could elect a
 //! leader and accept writes that are certain to be lost. So it first asks the others, without being able to vote. If it
 //! has missed a promotion, it pulls a snapshot of the new history.
+//!
+//! In a *promotion*, a *standby* (a member in a second region) takes over after the primary region has failed, and the
+//! writes that it had not received are lost. The new history is a *timeline*. The member file (`Remembered`) lists the
+//! `standbys`, which could be promoted without this member, and records in `timeline_change` that a move to another
+//! timeline has begun.
 
 use daybook::{DataDir, MEMBER_FILE, SHARD};
 use daybook_cluster_api::peer::{Credentials, PeerPort, Secret};

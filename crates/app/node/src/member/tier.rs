@@ -1,6 +1,10 @@
 //! Converts the settings of the section `[tier]` and a data directory into the options of the *tier*, which keeps
 //! segments, restore points and the log in a bucket. The running member and the offline commands, such as a restore or
 //! a repair, share these functions.
+//!
+//! A *restore point* is a complete state in the bucket. `SHARD` is shard 0, the log that every member has. A member can
+//! also have replicas of *data shards*, which store some partitions, and an *incarnation* is the number that identifies
+//! one such replica.
 
 use std::sync::Arc;
 

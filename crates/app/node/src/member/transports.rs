@@ -36,7 +36,8 @@ pub fn client_transport(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow:
     transport(settings, client_options(settings)?, "clients", tasks)
 }
 
-/// Like [`client_transport`], for end users. They have no certificates, so browsers must not be asked for one.
+/// Like [`client_transport`], for the port of *end users*, the customers of an application, who sign in with a JWT.
+/// They have no certificates, so browsers must not be asked for one.
 pub(crate) fn end_user_transport(settings: &Settings, tasks: &mut JoinSet<()>) -> anyhow::Result<Transport> {
     let without_client_ca =
         |options: TlsOptions| TlsOptions { client_ca: None, requires_client_certificate: false, ..options };

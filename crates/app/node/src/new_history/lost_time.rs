@@ -3,6 +3,11 @@
 //! Nothing is known about those entries, except that they were written between the last kept entry and now. So each
 //! estimate is that time, multiplied by a rate that no cluster sustains, plus a reserve for wrong clocks. If one backup is
 //! restored twice, the second restore thereby also skips what the first one has used.
+//!
+//! A restore, a recovery, a repair or a promotion can lose the last entries of the log, and continues on a new
+//! *timeline*, or branch of the history. Clients can still know numbers from the lost entries: Raft terms, positions of
+//! events, and values of SQL identity columns. For example, if one hour is lost, 4,600 terms and 4.6 billion positions
+//! are skipped.
 
 use daybook_command::SequenceValue;
 use daybook_shard::Storage;

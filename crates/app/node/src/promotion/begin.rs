@@ -7,6 +7,11 @@
 //! A *standby* is a member in a second region. The `PromotionPlan` is what it recorded before its restart, including
 //! the last LSN to keep. The `Baseline` summarizes the kept state, so that members of the failed region can later find
 //! their lost writes.
+//!
+//! *Shard 0* is the Raft group of all members, which has the metadata and assigns all offsets. A *data shard* is a
+//! further Raft group, which stores the records of some partitions. The *gaps* are the data shards that could not be
+//! brought to the entry that shard 0 expects. `LostTime` estimates how many terms and other numbers the lost entries
+//! can have used, so that they are skipped.
 
 use anyhow::Context;
 use daybook::SHARD;

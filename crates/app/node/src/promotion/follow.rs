@@ -8,6 +8,9 @@
 //! promotion than this one. The member file records the step, so that a restart continues there: `Fenced` until the
 //! lost writes are saved, and then `Replacing`. `views_fit` names a promotion after which the stored views are still
 //! valid. Without one, they are deleted.
+//!
+//! An *erasure* permanently removes chosen records, usually those of one person. One that only the lost region has made
+//! must be repeated, because the new history still has the data.
 
 use std::sync::Arc;
 
@@ -61,6 +64,8 @@ async fn save_lost_writes(
 ) -> anyhow::Result<Option<PromotionId>> {
     let failed = || format!("can't find the writes that a promotion has lost; see `daybook log export`; {JOIN_AGAIN}");
     let own = member.file.get().promotions;
+    // `missed` is the first promotion that this member lacks. `discarded` is its own first one that the later history
+    // lacks, if both sides have had one.
     let (missed, discarded) =
         PromotionId::fork(&own, promotions).context("too many were missed").with_context(failed)?;
     // The baseline summarizes the state that the promotion has kept. All that this member has beyond it is lost.
@@ -74,6 +79,8 @@ async fn save_lost_writes(
         later.erase(erasure).await?;
     }
 
+    // The views stay valid only if this member has applied nothing but entries that the promotion has kept. `gaps` are
+    // data shards whose kept records do not end at that entry.
     let is_same_log = discarded.is_none() && kept.gaps.is_empty() && saved.last_term <= kept.term;
     Ok((is_same_log && applied.is_some_and(|applied| applied <= kept.lsn)).then_some(missed))
 }

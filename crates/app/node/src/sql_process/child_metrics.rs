@@ -3,6 +3,10 @@
 //!
 //! They are computed from the current state into a new recorder each time, so the series of a dropped view or sink
 //! disappear.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. A *sink* sends rows to another
+//! system, and *parks* (sets aside) those that it cannot deliver. A view counts as stalled also if reads of it fail, if
+//! its *changelog*, the topic with its changes, cannot be written, or if its owner has lost a right.
 
 use daybook_connector_statements::sink::{SinkState, SinkStatus};
 use daybook_view::{ViewHandle, ViewState, ViewStatus, Views};

@@ -3,6 +3,10 @@
 //! The node has no SQL engine and no views of its own. So it asks the child whenever it needs them: for metrics, to
 //! check a produced batch against constraints, to plan an erasure, or to copy the views for a backup. One row of the
 //! table declares a request, its answer and its handler. `node_services.rs` has the other direction.
+//!
+//! A row has the form `Variant fn constructor(arguments) -> Answer = handler;`. With `as stream`, the handler keeps the
+//! connection and can send several messages. An *erasure* permanently removes chosen records, usually those of one
+//! person.
 
 use std::io;
 use std::time::Duration;

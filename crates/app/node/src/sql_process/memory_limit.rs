@@ -2,6 +2,9 @@
 //!
 //! The child counts its allocations and ends itself at the limit, because it knows which view is the cause. The node
 //! also watches its resident memory, which includes stacks, C libraries and fragmentation.
+//!
+//! That process is the node's child that runs queries, views and sinks. It is separate so that a query that uses too
+//! much memory cannot stop the writes.
 
 use daybook_settings::Settings;
 use daybook_world::platform;

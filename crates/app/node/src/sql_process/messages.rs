@@ -3,6 +3,8 @@
 //!
 //! The link is the child's standard input. The node first sends three descriptors: the link to the shard, the
 //! supervisor's counters, and the SQL port. [`Start`] follows.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -52,6 +52,8 @@ fn of_view(shard: &ShardClient, view: &ViewHandle, flows: &mut Vec<Flow>) -> Opt
         ReaderProgress::Offsets(positions)
     };
     let activity = if inputs.has_failed { Activity::Failed } else { Activity::Running };
+    // A *scheduled* view is a materialized view with the option `refresh`. For other relations, `can_skip_rows` means
+    // that they fail because of rows that their option `on_error` could skip.
     let scheduled = view.definitions().get(&name).filter(|definition| definition.is_scheduled()).cloned();
     let fault = match scheduled {
         Some(definition) => RefreshStatus::of(&definition, shard).failure.map(|_| Fault::RefreshError),
@@ -119,6 +121,7 @@ fn of_sink(
         flows,
     );
 
+    // `needed` has the offsets from which the sink still needs the records of a topic, if it has stored any.
     let positions = shard.sink(sink.name.clone()).needed.and_then(|needed| {
         let catalog = shard.catalog();
         let mut offsets = needed.from.into_iter();

@@ -3,6 +3,9 @@
 //! Most statements only read or change state in the log, so any member can answer them. `VERIFY SINK` needs the
 //! connection to the target, which only the member with the sink's lease has. This wrapper sends that one request
 //! there, and passes all others to the local runtime.
+//!
+//! A *sink* is a job that sends the changes of tables and views to another system, its *target*. Its *lease* is the
+//! right of one member to run it. A *parked* row is one that it could not deliver, and has set aside.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //!
 //! The same cause must not end each new process again. So a view that has ended the process twice is suspended. An end
 //! user whose statement has ended it once is suspended for an hour.
+//!
+//! The *SQL process* is the node's child process that runs queries, views and sinks. An *end user* is a customer of an
+//! application who signs in with a JWT. The two processes share a few *counters* in memory, through which a child that
+//! is about to end names the view or the user that is the cause.
 
 use std::collections::BTreeSet;
 use std::io;

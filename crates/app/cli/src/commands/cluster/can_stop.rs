@@ -1,8 +1,10 @@
 //! `daybook cluster can-stop` tells an operator or a script whether one member can be stopped now, as during a rolling
 //! restart.
 //!
-//! The server decides: every shard must keep a majority of replicas that have all its data. The command fails with the
-//! reasons if that is not so, or with `--wait` asks again until it is.
+//! The server decides: every shard (Raft group) must keep a majority of replicas that have all its data, and the member
+//! must not be part of a change of voters that is in progress. Its views and its other work, such as sinks, must also
+//! be able to continue on another member. The command fails with the reasons if that is not so, or with `--wait` asks
+//! again until it is.
 
 use std::io::{self, Write};
 use std::thread::sleep;

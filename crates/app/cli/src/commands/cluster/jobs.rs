@@ -1,6 +1,8 @@
 //! Prints the *jobs* of a cluster, for `daybook cluster jobs` and `daybook cluster status`. A job is a long change that
 //! the server carries out in the background: the move of a replica of a data shard to another member, or the removal of
 //! a member.
+//!
+//! A *data shard* is a further Raft group, which stores the records of some partitions.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

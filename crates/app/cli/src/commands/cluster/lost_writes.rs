@@ -3,6 +3,9 @@
 //! In a *promotion*, a second region takes over without the latest writes of the first. When a member of the first
 //! region returns, it saves those writes in its data directory. This command reads them there, so that an operator can
 //! decide what to do with them.
+//!
+//! A record is *undecided* if its transaction was still open. A *revocation* is a lost change that took a right away,
+//! which the operator must repeat. An *erasure*, a permanent removal of personal data, is repeated automatically.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};

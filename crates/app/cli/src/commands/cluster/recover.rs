@@ -3,6 +3,10 @@
 //! It is the last resort when a majority of the members is permanently lost, so that no leader can be elected. Writes
 //! that this member had not received are lost too. Without `--accept-loss`, the command therefore only reports what the
 //! member has.
+//!
+//! The *bucket* is the object storage (`[tier]`) to which the cluster uploads its log, so it can have later writes than
+//! this member. A *data shard* is a further Raft group, which stores the records of some partitions. A *mismatch* is a
+//! range of offsets on which it and the main log disagree.
 
 use std::path::PathBuf;
 

@@ -2,6 +2,9 @@
 //!
 //! Both regions must be running. The *standbys*, which have received the log without voting, exchange their roles with
 //! the voters. The servers do the work, and the command only requests it and prints the progress.
+//!
+//! A *shard* is one Raft group: shard 0, which all members have, or a data shard with the records of some partitions.
+//! Each changes its voters separately. An *abandoned* shard was given up by an operator, and never has a leader.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -30,7 +30,7 @@ pub struct Encoding {
     pub is_array: bool,
 }
 
-/// The first rows of an input.
+/// The first rows of an input: their number, and a checksum of all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Prefix {
     pub rows: u64,
@@ -46,6 +46,7 @@ pub struct Chunk {
     pub read_bytes: u64,
 }
 
+/// Divides one pass over an input into chunks. `first_row_hash` helps to recognize the file in a later load.
 pub struct Chunks {
     pub first_row_hash: u64,
     pass: Pass,

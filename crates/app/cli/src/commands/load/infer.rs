@@ -20,6 +20,8 @@ pub struct FileColumn {
     pub sql_type: Option<String>,
 }
 
+/// The columns of one input. `needs_types` is false if the table exists. JSON is read to its end even then, because any
+/// object can add a column.
 pub fn columns(input: &Input, needs_types: bool) -> anyhow::Result<Vec<FileColumn>> {
     let mut pass = input.read()?;
     let mut row = Row::default();

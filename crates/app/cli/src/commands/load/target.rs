@@ -1,6 +1,9 @@
 //! The table into which `daybook load` writes. This file chooses its name, creates it if it is missing, and checks an
 //! existing one against the arguments. It also matches the fields of a file to the columns, and builds the `COPY`
 //! statement.
+//!
+//! The rows of a table are stored as the records of a Kafka topic. A new table either creates its topic, or reads an
+//! existing one (`FROM TOPIC`). With `ENVELOPE UPSERT`, a record replaces the earlier row with its key.
 
 use std::path::PathBuf;
 

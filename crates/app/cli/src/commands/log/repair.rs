@@ -2,6 +2,10 @@
 //!
 //! Damaged entries and records are lost by that. So without `--accept-loss`, a repair that would lose data is only
 //! reported. The node's crate does the repair, and this file prints its report, as text or JSON.
+//!
+//! The *index store* is the key-value store in which a checkpoint saves all state other than records. *Segments* are
+//! the files with the records of a partition. Every node has shard 0 (`SHARD`), its main log, and can have *data
+//! shards*, which store some partitions. A *mismatch* is a range of offsets on which the two disagree.
 
 use std::ops::Range;
 

@@ -1,6 +1,8 @@
 //! Replaces `${NAME}` and `${NAME:-default}` in the files of a project by the values of environment variables.
 //!
 //! A name has only capital letters, digits and underscores. Any other text after `${` stays as it is.
+//!
+//! A *project* is a folder of SQL files that `daybook apply` sends to the server.
 
 use anyhow::bail;
 

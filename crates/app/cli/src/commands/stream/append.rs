@@ -3,6 +3,10 @@
 //! The lines are sent in several appends, unless `--atomic` is given. If the user expects a version, each later append
 //! expects the version that the previous one has written. Events get their ids here, so a request can be repeated after
 //! a lost answer without storing anything twice.
+//!
+//! The *version* of an event counts within its stream, and its *position* orders it among all events. The *token* in
+//! the answer is a short text, such as `0:1042`, that identifies the write. A read that is given it waits until it can
+//! see that write.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,5 +1,8 @@
 //! `daybook stream delete` deletes an event stream through the HTTP API, if it has the expected version. By default the
 //! stream can be written again later. With `--tombstone`, it never can.
+//!
+//! The *version* of a stream is the number of its last event. The *token* in the answer is a short text, such as
+//! `0:1042`, that identifies the write. A read that is given it waits until it can see that write.
 
 use clap::Args;
 use daybook_client::http::{Client, Target};

@@ -1,5 +1,7 @@
 //! An event as the HTTP API returns it to `daybook stream read` and `subscribe`, and how it is shown in one line. Its
 //! data comes from other clients, so control characters are escaped before they reach the terminal.
+//!
+//! The *version* of an event counts within its stream, and its *position* orders it among all events.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,5 +1,8 @@
 //! `daybook stream list` prints the names and the states of event streams, of all categories or of one. It requests
 //! pages from the HTTP API until it has reached the end or the limit.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *version* of an event counts within its stream, and its *position* orders it among all events.
 
 use clap::Args;
 use daybook_client::http::{Client, Target};

@@ -1,5 +1,8 @@
 //! `daybook stream read` prints the existing events of one stream, of a category or of all streams. It requests pages
 //! from the HTTP API until it has reached the end or the limit, and prints a table or lines of JSON.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *version* of an event counts within its stream, and its *position* orders it among all events.
 
 use std::io::{self, BufWriter, Write};
 

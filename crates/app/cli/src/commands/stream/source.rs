@@ -1,5 +1,8 @@
 //! The arguments with which `daybook stream read` and `subscribe` select their events: one stream, a category or all
 //! events, with optional filters. They are converted into the path and the query of the HTTP request.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. This file has nothing to do with the *sources* that copy other systems.
 
 use anyhow::bail;
 use clap::Args;

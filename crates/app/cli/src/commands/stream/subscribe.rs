@@ -3,6 +3,9 @@
 //!
 //! The HTTP API sends them as server-sent events. If the connection breaks, the command connects again and continues
 //! after the last event that it has received, so none is missed or repeated.
+//!
+//! A *category* is the group of event streams whose names have the same part before the first hyphen, such as `order`
+//! for `order-17`. The *version* of an event counts within its stream, and its *position* orders it among all events.
 
 use std::io::{self, BufRead, Write};
 use std::time::{Duration, Instant};

@@ -78,6 +78,7 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
         return print_json(&json!({ "topic": topic, "trimmed": !dry_run, "partitions": rows }));
     }
     table.print()?;
+    // Name the SQL tables that store rows from the records of this topic.
     super::print_stored_tables(super::stored_tables(session, topic).as_deref())?;
     if *dry_run { print_line("\nnothing was deleted; omit --dry-run to delete these records") } else { Ok(()) }
 }
@@ -85,6 +86,8 @@ pub async fn run(session: &Session, cluster: &mut Cluster, arguments: &TrimArgum
 /// Finds out which causes of `POLICY_VIOLATION` can apply. A user who may not read the configs gets all of them.
 async fn explain_refusal(cluster: &mut Cluster, topic: &str) -> String {
     const POLICY: &str = "its cleanup.policy includes delete";
+    // A user can *place* a table or a view on only some members. The server then refuses to delete its input, which the
+    // other members would need to build it.
     const PLACEMENT: &str = "the server is not read-only, and a majority of the voters has the tables and views that \
         read the topic; find them with `daybook cluster status`, run ALTER … RESET (members), and try again when \
         daybook.placements shows them as live on the voters";
