@@ -1,7 +1,7 @@
 //! Deletes objects in Azure with a shared access signature, one in each request.
 //!
-//! The library sends all deletes as a batch, which is a request for the whole container. A catalog can issue a signature
-//! for only the directory of one table, and Azurite accepts no signature for a batch.
+//! The library sends all deletes as a batch, which is a request for the whole container. An Iceberg catalog can issue a
+//! signature for only the directory of one table, and Azurite accepts no signature for a batch.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::azure::split_sas;
@@ -20,7 +20,8 @@ pub(crate) struct SasDeletes {
 }
 
 impl SasDeletes {
-    /// `None` unless a user has given a signature and no key.
+    /// `None` unless a user has given a signature and no key. `Identity::User` means that the credentials are the
+    /// user's, and not those of the server.
     pub(crate) fn of(container: &str, options: &BucketOptions, identity: &Identity) -> Option<Self> {
         let Identity::User(http) = identity else { return None };
         let token = options.azure_sas_token.as_ref().filter(|_| options.azure_account_key.is_none())?;

@@ -40,7 +40,8 @@ impl Avro {
         Ok(Self { schema: Schema::of(&types).map_err(SchemaError::Avro)? })
     }
 
-    /// The error describes the mismatch with the schema.
+    /// Decodes `value` into `out`. `to` says which parts are kept: those that columns need, or all as JSON. The error
+    /// describes the mismatch with the schema.
     pub(crate) fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
         read::value(&self.schema, self.schema.root, value, to, out)
             .map_err(|what| format!("the value does not match the Avro schema: {what}"))
@@ -54,10 +55,12 @@ impl Avro {
         patch::value(&self.schema, self.schema.root, value, steps, new)
     }
 
+    /// Gives renamed fields the names that they have in `reader`, and adds the defaults of its other fields.
     pub(crate) fn resolve(&mut self, reader: &Self) {
         resolve::resolve(&mut self.schema, &reader.schema);
     }
 
+    /// The type of the values in a form that is common to all formats, from which a table derives its columns.
     pub(crate) fn shape(&self) -> Shape {
         self.schema.shape(self.schema.root, 0)
     }

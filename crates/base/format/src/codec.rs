@@ -58,6 +58,7 @@ impl Codec {
         &self.payload
     }
 
+    /// The type of the values in a form that is common to all formats, from which a table derives its columns.
     pub fn shape(&self) -> Shape {
         match &self.payload {
             Payload::Avro(avro) => avro.shape(),
@@ -84,7 +85,8 @@ impl Codec {
         Ok(out)
     }
 
-    /// Like [`Payload::patch`], and also follows a JSON Schema. `body` has no prefix.
+    /// Replaces the part at `path` with the JSON `new`, for an `UPDATE`. It is like [`Payload::patch`], and also
+    /// follows a JSON Schema. `body` has no prefix.
     pub fn patch(&self, body: &[u8], path: &JsonPath, new: Option<&str>) -> Result<Vec<u8>, Mismatch> {
         if !matches!(self.payload, Payload::Json) {
             return self.payload.patch(body, path, new);
@@ -115,7 +117,8 @@ pub fn split_prefix(value: &[u8]) -> Option<(SchemaId, &[u8])> {
     Some((SchemaId(i32::from_be_bytes(*id)), rest))
 }
 
-/// Reads the option `format` of a source, sink or changelog. `None` is JSON without a schema.
+/// Reads the option `format` of a source, a sink, or a changelog, which writes a view's changes to a topic. `None` is
+/// JSON without a schema.
 pub fn schema_type_of_option(text: &str) -> Result<Option<SchemaType>, String> {
     match text.to_ascii_lowercase().as_str() {
         "json" => Ok(None),

@@ -26,6 +26,7 @@ const ITEM_SIZE: usize = 2;
 pub(crate) enum Target<'w> {
     /// It is only validated.
     Skip,
+    /// Columns need it, or something inside it. `WantedPaths` is the tree of their paths from this part on.
     Slots(&'w WantedPaths),
     /// It is appended to the text as JSON.
     Json,

@@ -3,6 +3,9 @@
 //! SQL writes a row as JSON first, and an encoder then converts that to the format of the topic. An `Input` is one part
 //! of that text. It is not parsed into a tree, so numbers keep all their digits. This file also has the messages for
 //! values that do not fit the schema.
+//!
+//! A `Slot` has the kind of a part and its byte range in the text, for a string without the quotes. `Kind::Plain` is a
+//! string without escapes, and `Kind::Escaped` is one with them.
 
 use std::borrow::Cow;
 

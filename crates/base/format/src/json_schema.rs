@@ -25,6 +25,7 @@ pub(crate) struct JsonSchema {
     format: String,
     properties: Vec<(String, JsonSchema)>,
     required: Vec<String>,
+    /// Whether an object may have only the listed properties.
     is_closed: bool,
     items: Option<Box<JsonSchema>>,
 }
@@ -35,6 +36,7 @@ impl JsonSchema {
         Ok(Parser { source, scanned_bytes: 0 }.schema(root, root, 0).unwrap_or_default())
     }
 
+    /// The type of the values in a form that is common to all formats, from which a table derives its columns.
     pub fn shape(&self) -> Shape {
         self.shape_at(0)
     }

@@ -3,6 +3,9 @@
 //! A record can have fields that the table does not know, and they must survive. So the text is not parsed and printed
 //! again: all other bytes stay as they are. For example, setting `$.b` to 3 turns `{"a": 1.50, "b": 2}` into
 //! `{"a": 1.50, "b": 3}`.
+//!
+//! A `Slot` has the kind of a JSON value and its byte range in the text, for a string without the quotes. `Kind::Plain`
+//! and `Kind::Escaped` are strings without and with escapes.
 
 use daybook_types::codec::write_json_string;
 
@@ -13,6 +16,7 @@ use crate::path::PathStep;
 
 /// No decoder reads a deeper value.
 pub(crate) const STEPS_MAX: usize = 128;
+/// The error with which Avro and Protobuf refuse to change a list or a map, if its conversion to JSON loses something.
 pub(crate) const NOT_EXACT: &str = "the part around the field cannot be encoded again with the same bytes";
 
 /// Returns `text` with `new` at the path, and creates the objects that the path needs. `None` removes a field.

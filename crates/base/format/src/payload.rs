@@ -3,6 +3,9 @@
 //! `Format` is what the definition of a table says about its topic. A `Payload` is the reader for one schema. It
 //! extracts the parts that columns need, converts a value to JSON, or replaces one part, and passes each call on to the
 //! module of the format.
+//!
+//! Each column has a path into the value. `WantedPaths` is the tree of these paths, and a *slot* receives the part at
+//! one path. The *prefix* of a value is Confluent's framing: a zero byte and the id of its schema.
 
 use std::borrow::Cow;
 

@@ -51,7 +51,8 @@ impl Protobuf {
         Ok(Self { schema, message, has_indexes: true, reads_any_message: name.is_none() })
     }
 
-    /// The error describes the mismatch with the schema.
+    /// Decodes `value` into `out`. `to` says which parts are kept: those that columns need, or all as JSON. The error
+    /// describes the mismatch with the schema.
     pub(crate) fn read(&self, value: &[u8], to: Target<'_>, out: &mut Extractor<'_>) -> Result<(), String> {
         let mut wire = Wire::new(value);
         let message = if self.has_indexes { self.read_indexes(&mut wire) } else { Ok(self.message) };
@@ -78,10 +79,12 @@ impl Protobuf {
         Ok([indexes, &patch::message(&self.schema, message, fields, steps, new)?].concat())
     }
 
+    /// Gives the fields the names that their numbers have in `reader`, so that renamed ones are found.
     pub(crate) fn resolve(&mut self, reader: &Self) {
         self.schema.resolve(&reader.schema);
     }
 
+    /// The type of the values in a form that is common to all formats, from which a table derives its columns.
     pub(crate) fn shape(&self) -> Shape {
         self.schema.shape(&schema::Kind::Message(self.message), 0)
     }

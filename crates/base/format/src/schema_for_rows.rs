@@ -2,6 +2,8 @@
 //! topic whose values must have a registered schema.
 //!
 //! Every field is optional, so adding or removing a column is backward compatible. The same columns give the same text.
+//!
+//! A column is given as a `NamedShape`: its name, and its type in a form that is common to all three languages.
 
 use std::fmt::Write as _;
 

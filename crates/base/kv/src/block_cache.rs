@@ -1,7 +1,7 @@
 //! The memory in which recently read blocks of sorted files are cached.
 //!
-//! A process has the index store, and a store for each of possibly thousands of views. With a cache for each, memory
-//! would grow with their number. So they share one, with one limit.
+//! A process has the *index store*, in which checkpoints save their state, and a store for each of possibly thousands
+//! of views. With a cache for each, memory would grow with their number. So they share one, with one limit.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Decodes the blocks of the index store and of tables, for the search that verifies an erasure. That search reads the
-//! raw files, to show that no copy of a person's data is left. The blocks have the format of the library `lsm-tree`.
+//! Decodes the blocks of Daybook's key-value stores (those of checkpoints and of views), for the search that verifies
+//! an *erasure*, which is a request to remove personal data. That search reads the raw files, to show that no copy of a
+//! person's data is left. The blocks have the format of the library `lsm-tree`.
 //!
 //! A block can be compressed, and omits the beginning that a key shares with an earlier one. A search of its bytes can
 //! therefore miss a text. This module needs no list of valid files, also returns removed keys, and accepts any input.

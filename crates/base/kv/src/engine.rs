@@ -1,4 +1,5 @@
-//! The thin layer between the index store and its storage engine.
+//! The thin layer between the *index store*, in which checkpoints save all state other than records, and its storage
+//! engine.
 //!
 //! The engine is fjall, an LSM tree. Simulations use a map in memory instead, which needs no files or threads. This
 //! file gives both the same reads, snapshots and atomic commits, so `store.rs` need not know which one it has.
@@ -31,7 +32,8 @@ pub(crate) struct Files {
     /// All small spaces, distinguished by tag. Separate keyspaces would each cost twenty fsyncs at creation and their
     /// own memtables and files, which is worthwhile only for a large space.
     pub keys: Keyspace,
-    /// The stream index. It is large, so its tables must not be merged repeatedly with those of the small spaces.
+    /// The index of the event streams. It is large, so its tables must not be merged repeatedly with those of the small
+    /// spaces.
     pub events: Keyspace,
     /// The sizes at which the memtables of `keys` and of `events` are written to files.
     pub memtable_bytes_max: [u64; 2],

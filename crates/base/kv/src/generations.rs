@@ -1,9 +1,11 @@
-//! Removes deleted values from the files of the index store, for an erasure or a scavenge. An LSM tree keeps an old
-//! value on disk until a merge happens to reach it. So the live entries are copied to a new directory, the next
-//! *generation*, while the store stays open, and the old files are deleted.
+//! Removes deleted values from the files of the *index store*, in which checkpoints save all state other than records.
+//! An *erasure* of personal data and a *scavenge* of deleted events both need that. An LSM tree keeps an old value on
+//! disk until a merge happens to reach it. So the live entries are copied to a new directory, the next *generation*,
+//! while the store stays open, and the old files are deleted.
 //!
-//! Generation 0 is the store's directory itself, and each later one is a directory in it. The highest generation without
-//! an `.incomplete` file is current, so removing that file is the switch. While a copy is made, commits go to both.
+//! Generation 0 is the store's directory itself, and each later one is a directory in it. The highest generation
+//! without an `.incomplete` file is current, so removing that file is the switch. While a copy is made, commits go to
+//! both. `Files` is the open fjall database of one generation, with its two keyspaces.
 
 use std::fs::{self, File};
 use std::io;
@@ -85,7 +87,7 @@ impl Generations {
         Ok(())
     }
 
-    /// See [`crate::Store::rewrite`].
+    /// See [`crate::Store::rewrite`]. `worked` receives byte counts, and returns whether to continue.
     pub fn rewrite(&self, worked: &mut dyn FnMut(u64) -> bool) -> fjall::Result<()> {
         let mut number = self.number.lock().unwrap_or_else(PoisonError::into_inner);
         let path = path_of(&self.dir, *number + 1);

@@ -1,8 +1,12 @@
-//! Detects the damage in the files of the index store that its engine, fjall, would accept or find late
-//! (`docs/formats/index.md`). A checkpoint that silently lacks a commit would give this member a wrong state.
+//! Detects the damage in the files of the *index store* that its engine, fjall, would accept or find late
+//! (`docs/formats/index.md`). In that store, checkpoints save all state other than records. A checkpoint that silently
+//! lacks a commit would give this member a wrong state.
 //!
 //! The engine verifies each block that it reads. It does not verify its lists of tables, and it takes a missing or older
 //! file for the result of a crash. That can lose commits of one keyspace only, or from the middle of the history.
+//!
+//! The stores of views have no fjall database. They use only the part of this file that remembers damage and verifies
+//! the checksums of whole files, which is called a *scrub*.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -14,7 +18,8 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use crate::error::is_damage;
 
-/// Followed by the number of a commit. No space has the tag 0.
+/// Followed by the number of a commit. Every other key begins with a byte that names its kind of state and is never 0,
+/// so none can be taken for a marker.
 pub(crate) const MARKER_PREFIX: &[u8] = &[0, 0, 0xff];
 const READ_BYTES: usize = 256 * 1024;
 

@@ -63,7 +63,8 @@ pub enum Space {
     /// The decisions of shard 0, such as the offsets of a batch, that a data shard may not have applied yet, by shard
     /// and number.
     Decisions,
-    /// The batches of a data shard that wait for their decisions, by number.
+    /// The batches of a data shard that wait for their decisions, by number. A *data shard* is a further Raft group
+    /// that stores records, while shard 0 decides their order.
     Staged,
     /// Erasures, numbered in the order of the log.
     Erasures,

@@ -1,4 +1,5 @@
-//! Stores the entries whose key or value is too long for the storage engine.
+//! Stores the entries whose key or value is too long for fjall, the engine of the key-value store in which checkpoints
+//! save their state.
 //!
 //! Clients choose many keys, and a checkpoint must never fail because of their length. So such an entry is split into
 //! consecutive parts: first the two lengths, then pieces of the key, then pieces of the value. Reads join them again.

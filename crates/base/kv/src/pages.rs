@@ -1,4 +1,5 @@
-//! Pages: the form in which a store is copied to another member, to a backup or to a bucket (`docs/formats/pages.md`).
+//! Pages: the form in which a key-value store, that of the checkpoints or of a view, is copied to another member, to a
+//! backup or to a bucket (`docs/formats/pages.md`).
 //!
 //! The files of a store are of no use for an incremental copy. Each member writes different files, and a merge replaces
 //! them although no entry has changed. A page therefore has entries, which are the same on every member.

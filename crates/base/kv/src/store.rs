@@ -3,6 +3,10 @@
 //!
 //! A checkpoint commits one atomic and durable batch. A start scans the state back into memory, and lookups of old
 //! events read it directly. This file has that interface, and configures the engine, fjall, for few large commits.
+//!
+//! The keys are divided into *spaces*, one for each kind of state. An entry that is too long for the engine is
+//! *oversized*, and is stored in parts under a hash of its key. `Generations` has the current database, which
+//! [`Store::rewrite`] replaces by a copy.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -186,7 +186,8 @@ pub(crate) fn assemble(header: BatchHeader, records: &[u8], level: Option<i32>) 
     let header = BatchHeader { batch_bytes: bytes.len(), ..header };
     bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
     set_crc(&mut bytes);
-    // The limits of queues and tails count the length of a batch, so it must not hold more memory than that.
+    // The memory limits for waiting and recent batches count only the length of a batch, so it must not hold more
+    // memory than that.
     bytes.shrink_to_fit();
     Ok(bytes.into())
 }

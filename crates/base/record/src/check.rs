@@ -103,8 +103,9 @@ pub struct CheckedRecords {
     pub max_timestamp: TimestampMs,
 }
 
-/// Walks the records of a batch that [`check`] passed: sizes exact, offset deltas 0, 1, 2, …, nothing after the last. Decompresses
-/// as a stream; more than `bytes_max` bytes after expansion are an error.
+/// Walks the records of a batch that [`check`] passed: sizes exact, offset deltas 0, 1, 2, …, nothing after the last.
+/// Decompresses as a stream; more than `bytes_max` bytes *after expansion*, which counts the decompressed bytes and the
+/// memory of the decoded records, are an error.
 pub fn check_records(batch: &[u8], bytes_max: usize) -> Result<CheckedRecords, BatchError> {
     let header = BatchHeader::read(batch)?;
     let body = batch.get(HEADER_BYTES..).unwrap_or_default();

@@ -1,7 +1,9 @@
-//! The rules of erasures, and their effect on records.
+//! The rules of erasures, and their effect on records. An *erasure* is a request to remove stored records or some of
+//! their fields, usually those of one person.
 //!
-//! Reads and rewrites use the same function, [`Erasures::effect`]. It depends only on the record and the rules, and it
-//! keeps its own result. A reader therefore gets the same records before and after a member has rewritten its files.
+//! Reads and rewrites use the same function, [`Erasures::effect`]. It depends only on the record and the rules, and
+//! applying it to its own result changes nothing. A reader therefore gets the same records before and after a member
+//! has rewritten its files.
 //!
 //! Files:
 //! - `erasures.rs`: what the erasures of a log remove from a record.

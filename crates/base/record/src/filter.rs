@@ -1,4 +1,5 @@
-//! Removes or changes records of a batch, for compaction, scavenging and erasure.
+//! Removes or changes records of a batch, for compaction, for *scavenging* the deleted events of streams, and for the
+//! *erasure* of personal data.
 //!
 //! Records are copied as bytes, since their offsets and timestamps do not depend on neighbouring records. Base offset,
 //! last offset delta, base timestamp, producer, sequence and leader epoch are preserved, as in Kafka's log cleaner.

@@ -178,7 +178,8 @@ impl<S: Source> Source for Heads<S> {
 /// Number of headers to preallocate for.
 const HEADERS_EXPECTED: i32 = 16;
 
-/// Reads the record with number `index` in its batch.
+/// Reads the record with number `index` in its batch. `expansion` adds up the memory that the decoded records of the
+/// batch need, and fails at its limit.
 #[inline]
 pub(crate) fn record<S: Source>(
     source: &mut S,

@@ -1,4 +1,5 @@
-//! The header with which a captured record says which columns its table had when it was written.
+//! The header with which a captured record says which columns its table had when it was written. A *captured* record is
+//! a change that a source has read from a table of PostgreSQL or MySQL.
 //!
 //! A migration can rename a column, or give its name to another one. So a source numbers each set of columns as a
 //! *schema version*, and readers look that up to find a column in a record of any age. A record without the header has

@@ -1,8 +1,9 @@
 //! Compresses a batch as the config `compression.type` of its topic asks. This applies to the batches of producers, and
 //! to those that SQL, sources and sinks build.
 //!
-//! The writer does this before it proposes the batch. Apply never compresses, because all other writers would wait, and
-//! because two versions of a library can give different bytes.
+//! The writer does this before it proposes the batch to the log. *Apply*, which executes the entries of the log one
+//! after the other, never compresses, because all other writers would wait, and because two versions of a library can
+//! give different bytes.
 
 use bytes::Bytes;
 

@@ -1,6 +1,7 @@
-//! Builds and reads the *marker* that ends a Kafka transaction in one partition (KIP-98). Apply appends it, and from it
-//! a `read_committed` consumer learns whether the producer's earlier records count. It is a control batch with one
-//! record, which has the outcome as its key and the coordinator epoch as its value.
+//! Builds and reads the *marker* that ends a Kafka transaction in one partition (KIP-98). The log appends it when it
+//! executes the command that ends the transaction, and from it a `read_committed` consumer learns whether the
+//! producer's earlier records count. It is a control batch with one record, which has the outcome as its key and the
+//! coordinator epoch as its value.
 
 use bytes::Bytes;
 use daybook_types::{ProducerEpoch, ProducerId, TimestampMs};

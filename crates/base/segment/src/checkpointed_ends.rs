@@ -4,6 +4,9 @@
 //! The files themselves cannot be trusted after a crash, because a write may have been interrupted. A start therefore
 //! truncates them to these lengths, and removes those that are not listed. Backups and snapshots derive their list of
 //! files from the ends too.
+//!
+//! A *checkpoint* saves the state of the log as of one entry, in a key-value store called the *index store*, so that a
+//! start replays only the later entries. A *segment* is a data file of record batches with an index file, as in Kafka.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! The errors of reading segment files, and of opening them at a start.
 //!
 //! A damage error names the file, the byte and the first offset that cannot be read, so that a repair and an operator
-//! know what is affected. `Removed` is not damage: retention or compaction has deleted the file during the read.
+//! know what is affected. `Removed` is not damage: the partition was removed, because its topic was deleted.
 
 use std::path::PathBuf;
 

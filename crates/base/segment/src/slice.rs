@@ -48,12 +48,15 @@ pub struct SliceReader<'a> {
     check: BatchCheck,
 }
 
-/// The data file of a segment. Its errors also report the segment as damaged.
+/// The data file of a segment. An error that means damage also puts the segment on the list of those that wait for a
+/// repair.
 #[derive(Clone)]
 pub(crate) struct OpenSegment {
     pub shared: Arc<StoreContext>,
     pub partition: PartitionId,
+    /// The name and the offsets of the segment, and in `data_bytes` the length up to which its file is valid.
     pub ends: SegmentEnds,
+    /// What all readers of the segment share: the ranges that were verified recently, and the locks for verifying.
     pub seen: Arc<ReadCache>,
     pub file: Arc<dyn DiskFile>,
 }

@@ -3,6 +3,10 @@
 //! At a start, it restores each partition to the lengths in the last checkpoint, and removes all other files.
 //! Afterwards, checkpoints and readers look up a partition here. The partitions share its caches of open files and of
 //! index blocks.
+//!
+//! A *checkpoint* saves the state of the log as of one entry. For each partition it has the *ends*: the list of the
+//! segments, with the valid length of each file. A *rewrite*, as for compaction, writes new files for a segment, which
+//! readers see only after a checkpoint has listed them.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -62,7 +66,7 @@ impl PartitionStore {
     }
 
     /// Like [`Self::restore`]. An incomplete file is only reported to [`Self::damage`] if the bucket has it, or if the
-    /// shard `is_replicated`.
+    /// shard `is_replicated`, because it can then be repaired from that copy.
     pub fn restore_with(
         &self,
         id: PartitionId,

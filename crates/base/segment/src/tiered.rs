@@ -41,7 +41,7 @@ pub(crate) fn check_reachable(disk: &dyn Disk, file: &Path) -> Result<(), DiskEr
 }
 
 impl PartitionFiles {
-    /// As of the tier's last round.
+    /// The offsets that `daybook-tier` has set last.
     pub fn tiered_offsets(&self) -> TieredOffsets {
         *self.tiered.lock()
     }

@@ -1,4 +1,5 @@
-//! Lets a `&'static str`, such as the code or the hint of an error, be sent between the node and its SQL process.
+//! Lets a `&'static str`, such as the code or the hint of an error, be sent between the *node*, which is the main
+//! server process, and its child process that runs SQL.
 //!
 //! The receiver must produce a static string from the bytes of a message. It allocates each distinct text once, and
 //! never frees it. Both sides run the same program, so there are only as many texts as it has constants.

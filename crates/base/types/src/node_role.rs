@@ -2,6 +2,8 @@
 //!
 //! Only voters count for a commit. The other roles receive the log without slowing writes: a serving member takes the
 //! load of queries and views, and a standby keeps a copy in a second region.
+//!
+//! A *shard* is one Raft group. The main shard has all metadata, and further *data shards* store records.
 
 use std::fmt;
 

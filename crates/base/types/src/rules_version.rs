@@ -1,4 +1,5 @@
-//! The version of the rules by which apply decides commands.
+//! The version of the rules by which commands are executed. *Apply* is the step in which each member executes the
+//! committed entries of the log, one after the other. It also decides whether each command is accepted.
 //!
 //! The log stores commands and not their results. If a new release decided one differently, a replay after an upgrade
 //! could refuse a write that was acknowledged. So the state has this version, and a changed rule applies only from the

@@ -97,7 +97,8 @@ impl Schema {
         Self { schema_type, text: text.into(), references: Vec::new(), annotations: None }
     }
 
-    /// The size that counts for limits. It is part of the apply rules.
+    /// The size that counts for limits. A replay of the log must accept the same schemas, so a change of this formula
+    /// needs a new `RulesVersion`.
     pub fn bytes(&self) -> usize {
         let references = self.references.iter().map(|reference| reference.name.len() + reference.subject.len() + 64);
         self.text.len() + self.annotations.as_ref().map_or(0, String::len) + references.sum::<usize>()

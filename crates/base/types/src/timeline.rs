@@ -5,6 +5,10 @@
 //!
 //! Producers can still have ids that the lost entries gave out. The upper bits of a producer id are therefore a
 //! *prefix* that is derived from its timeline, and only the lower bits are a counter.
+//!
+//! An *LSN* is the number of an entry in the log. For example, a backup that ends at LSN 100 is restored after the
+//! cluster had reached 150. The new timeline writes another entry 120, so a client that waits for the old entry 120
+//! must get an error.
 
 use std::fmt;
 use std::str::FromStr;

@@ -20,7 +20,8 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Milliseconds since the Unix epoch.
     fn now_ms(&self) -> i64;
 
-    /// The time for deciding that data has expired. `None` while it is in doubt, and nothing may be deleted by age.
+    /// The time for deciding that data has expired. An implementation returns `None` while it suspects that the system
+    /// clock is wrong. Nothing may then be deleted by age.
     fn trusted_ms(&self) -> Option<i64> {
         Some(self.now_ms())
     }

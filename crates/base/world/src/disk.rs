@@ -1,8 +1,9 @@
 //! The traits through which the WAL and the segments use files.
 //!
 //! Besides the real file system, there are two implementations. Tests use a disk that fails, or that loses all unsynced
-//! data as in a power failure. Object storage uses one that reads missing files from a bucket. So each method states
-//! what is durable when it returns, and callers may rely on nothing more.
+//! data as in a power failure. Object storage uses one that reads missing files from a bucket. So callers may rely only
+//! on the durability that is stated here: the contents and the length of a file are durable after `sync_data`, and its
+//! name after `sync_dir`.
 
 use std::fmt;
 use std::io::{self, IoSlice};

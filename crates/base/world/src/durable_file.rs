@@ -1,4 +1,5 @@
-//! Small text files that are replaced atomically and survive damage. These paths are not relative to a disk.
+//! Small text files that are replaced atomically and survive damage. They are used directly through the file system,
+//! and not through the trait `Disk`.
 //!
 //! Each is stored twice. Its first line has a revision and a checksum, and the intact copy with the higher revision counts.
 

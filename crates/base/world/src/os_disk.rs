@@ -2,6 +2,9 @@
 //!
 //! Each method is one or a few system calls. It adds the operation and the path to each error, which the errors of the
 //! operating system lack.
+//!
+//! Reads and syncs pass through `observe_read` and `observe_sync`. These measure when a long scan competes with the
+//! fsyncs of the log, so that the scan can pause.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};

@@ -6,6 +6,9 @@
 //! - A scan pauses only at the end of [`scan_step`], where it holds no lock, and for at most [`PAUSE_MAX`].
 //! - A write or an fsync takes no lock of this module.
 //! - A scan of data that is already in the page cache evicts nothing.
+//!
+//! A *load* is a range of a file that a scan has brought from the disk into the page cache. Beyond a limit, the oldest
+//! loads are evicted again.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

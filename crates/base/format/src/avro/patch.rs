@@ -12,7 +12,8 @@ use crate::input::{Input, find, in_field, unknown_field};
 use crate::patch::{self, NOT_EXACT};
 use crate::path::PathStep;
 
-/// `bytes` begins with a value of the type `id`. Returns them with `new` at the path within that value.
+/// `bytes` begins with a value of the type `id`. Returns them with `new` at the path within that value. `new` is JSON,
+/// and `steps` is the path.
 pub(super) fn value(
     schema: &Schema,
     id: TypeId,

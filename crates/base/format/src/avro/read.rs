@@ -2,7 +2,7 @@
 //!
 //! It builds no tree. It passes each part to an `Extractor`, which keeps the parts that the columns of a table need.
 //! The bytes come from producers, so lengths and the depth are checked, and invalid input is an error. The same code
-//! measures the length of a value, for replacing one field.
+//! measures the length of a value, so that an `UPDATE` can find the bytes of one field and replace only those.
 //!
 //! A `Target` says what happens to one part: it is skipped, kept for a column, or written as JSON. The extractor
 //! returns the target of each field and element.
@@ -105,9 +105,11 @@ impl<'a> Reader<'a, '_> {
         let mut object = self.out.open(to, Kind::Object);
         for Field { name, id, .. } in &record.fields {
             let to = self.out.field(&mut object, name);
+            // An error that contains ": " already names a nested field, so only the innermost field is named.
             self.value(*id, to)
                 .map_err(|what| if what.contains(": ") { what } else { format!("field \"{name}\": {what}") })?;
         }
+        // The fields that only the reader's version of the schema has. The bytes lack them, so they get their defaults.
         for (name, json) in &record.defaults {
             let to = self.out.field(&mut object, name);
             self.out.json(to, json)?;

@@ -106,7 +106,9 @@ impl Schema {
         &self.types[id]
     }
 
-    /// Converts an Avro type to its format-independent shape. `depth` counts the records around the type.
+    /// Converts an Avro type to its format-independent shape. `depth` counts the records around the type. A *shape* is
+    /// the type from which `CREATE TABLE` derives a column. From `RECORD_DEPTH_MAX` on, a record is described only as
+    /// JSON.
     pub fn shape(&self, id: TypeId, depth: usize) -> Shape {
         match self.get(id) {
             Type::Boolean => Shape::Boolean,
@@ -199,6 +201,7 @@ impl Converter<'_> {
         self.is_json = false;
 
         Ok(Field {
+            // A schema that Daybook has generated escapes the characters that Avro forbids. This restores them.
             name: column_name(record, &field.name),
             id,
             aliases: aliases(&field.attributes),

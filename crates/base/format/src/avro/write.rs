@@ -1,5 +1,8 @@
 //! Encodes a JSON value in Avro, when SQL or a sink writes to a topic with an Avro schema. A value that would have to
 //! be rounded or shortened is refused, except that a time is truncated to the unit of its field.
+//!
+//! An `Input` is one part of the JSON text. `Raw` and `Integer` are the logical types of bytes and integers, such as a
+//! decimal or a date.
 
 use daybook_types::calendar::SECOND_MICROS;
 use daybook_types::uuid_of_text;

@@ -30,7 +30,10 @@ pub(super) fn message(
 
     let fields = &schema.messages[id].fields;
     let found = find(fields, |field| &field.name, name, 0).map(|at| &fields[at]);
+    // A field that `is_only_in_reader` comes from the table's schema. The record's own schema lacks it, so other
+    // readers would not find it.
     let field = found.filter(|field| !field.is_only_in_reader).ok_or_else(|| unknown_field(name))?;
+    // A *rival* is another member of the same `oneof`. At most one member may have a value.
     let is_rival = |number| {
         field.oneof.is_some() && fields.iter().any(|other| other.number == number && other.oneof == field.oneof)
     };

@@ -3,6 +3,9 @@
 //! It builds no tree. It passes each field to an `Extractor`, which keeps the parts that the columns of a table need.
 //! Fields can occur in any order and several times, so they are collected first, and then visited in the order of their
 //! declaration. An absent field is null or has its zero value, as the schema says.
+//!
+//! A `Target` says what happens to one part: it is skipped, kept for a column, or written as JSON. A `Raw` is the value
+//! of a field as its wire type gives it, before the schema interprets it.
 
 use std::borrow::Cow;
 
@@ -48,6 +51,7 @@ impl Reader<'_, '_> {
         while let Some(field) = wire.field()? {
             found.push(field);
         }
+        // Of the members of a `oneof`, only the last one in the bytes counts.
         self.schema.messages[id].remove_replaced(&mut found);
         found.sort_by_key(|(number, _)| *number);
         let mut object = self.out.open(to, Object);

@@ -23,7 +23,8 @@ static RELEASED: Condvar = Condvar::new();
 pub(super) struct Claim(Identity);
 
 impl Claim {
-    /// Without `journal_id`, this claims the right to create the journal.
+    /// Without `journal_id`, this claims the right to create the journal. The *journal* is the file that lists the
+    /// contents of a store, and has an id of its own.
     pub fn take(dir: &Path, journal_id: Option<u64>) -> fjall::Result<Self> {
         let metadata = dir.metadata()?;
         let identity = (metadata.dev(), metadata.ino(), journal_id);

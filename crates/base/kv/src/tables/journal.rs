@@ -112,7 +112,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes `version` the durable contents. After an error, the file has either the old or the new contents.
+    /// Makes `version` the durable contents. After an error, the file has either the old or the new contents. A
+    /// `Version` is the list of the runs, and of the *buffers* that have the other commits in memory.
     pub fn replace(&mut self, version: &Version) -> lsm_tree::Result<()> {
         self.length = None;
         let (path, length) = write_new(&self.dir, self.id, version)?;

@@ -12,6 +12,10 @@
 //! Invariants:
 //! - The inputs of a merge are adjacent, and its output takes their place. No run is the input of two merges.
 //! - Only a merge that includes the oldest run omits removals.
+//!
+//! The `Directory` is the open store. Its current `Version` lists the runs, oldest first, and the *buffers*, which have
+//! the newest changes in memory. `replace_journal` makes another version durable and current. The `removed_bytes` of a
+//! run estimate how much content of older runs its removals have made needless.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -108,6 +112,7 @@ pub(super) fn stop_all(directory: &Directory, writer: &mut MutexGuard<Writer>) {
 }
 
 /// Merges everything that was committed before the call, in the calling thread. Only one purge may run at a time.
+/// Afterwards, no file has a value that was removed or replaced before the call.
 pub(super) fn purge(directory: &Arc<Directory>, should_continue: &dyn Fn() -> bool) -> lsm_tree::Result<()> {
     let mut writer = directory.writer.lock();
     stop_all(directory, &mut writer);

@@ -26,7 +26,7 @@ pub(super) type KeyRange = Range<Slice>;
 pub(super) struct Version {
     pub runs: Vec<Arc<Run>>,
     pub buffers: Vec<Arc<Buffer>>,
-    /// Like [`Run::removed_bytes`], for the buffers.
+    /// An estimate of the content of the runs that the removals in the buffers have made needless.
     pub removed_bytes: u64,
 }
 
@@ -92,6 +92,7 @@ impl Version {
     }
 }
 
+/// Each key begins with the number of its table, which is always below `NO_TABLE`.
 pub(super) fn all_keys() -> KeyRange {
     Slice::empty()..Slice::new(&NO_TABLE.to_be_bytes())
 }

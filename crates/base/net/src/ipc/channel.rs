@@ -1,4 +1,5 @@
-//! One socket between the node and its SQL process, which carries one request at a time.
+//! One socket between the *node*, which is the main server process, and its child process that runs SQL. It carries one
+//! request at a time.
 //!
 //! Both sides run the same program, so a message is only its length (`u32`) and its encoding in postcard. Most requests
 //! have one answer. Those with more messages wrap the channel in a `Stream`, which has their types.

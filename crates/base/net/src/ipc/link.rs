@@ -1,4 +1,4 @@
-//! The connection between the node and its SQL process.
+//! The connection between the *node*, which is the main server process, and its child process that runs SQL.
 //!
 //! A slow request must not delay the others, so each concurrent one gets its own *channel*, which is a pair of sockets.
 //! The link itself carries only the file descriptors of new channels (`SCM_RIGHTS` in unix(7)). The other process
@@ -52,7 +52,8 @@ impl Link {
         Ok((OwnedFd::from(near).into(), far.into()))
     }
 
-    /// Sends a request on an unused channel, and waits for its answer.
+    /// Sends a request on an unused channel, and waits for its answer. A `Call<R, A>` is a request `R` with the type
+    /// `A` of its answer.
     pub fn call<R: Serialize, A: DeserializeOwned>(&self, call: Call<R, A>) -> io::Result<A> {
         let reused = self.idle.lock().pop().map(|(channel, _)| channel);
         let mut channel = reused.map_or_else(|| self.open_channel(), Ok)?;
@@ -86,6 +87,7 @@ impl Link {
 
     /// Passes each request to `answer`, on one thread for each channel. When the other side closes the link, calls
     /// `closed` and waits for these threads. After an error, a channel is closed, which the other side reports.
+    /// `answer` returns the channel if it can carry further requests.
     pub fn serve<R: DeserializeOwned>(
         &self,
         thread_name: &str,

@@ -20,7 +20,8 @@ use crate::erasure_rule::{Selector, SelectorKind};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// One request to erase. Without rules, it only makes each member replace its WAL and its index store.
+/// One request to erase. Without rules, it only makes each member replace its WAL and the key-value store of its
+/// checkpoints, which can still contain deleted data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 #[codec(version = FORMAT_VERSION)]
 pub struct Erasure {
@@ -28,7 +29,7 @@ pub struct Erasure {
     pub id: Uuid,
     /// The erasure whose derived data this one removes.
     pub parent: Option<Uuid>,
-    /// Set by apply.
+    /// The entry of the log that has this erasure. It is set by *apply*, the step that executes that entry.
     pub lsn: Lsn,
     /// Set by apply if it is 0.
     pub time: TimestampMs,
@@ -142,7 +143,8 @@ impl ErasureRule {
         self.topic == other.topic && self.kinds == other.kinds && self.hashes == other.hashes
     }
 
-    /// Whether the rule removes all values that a changelog had before it wrote its rows again.
+    /// Whether the rule removes all values that a changelog had before it wrote its rows again. The selector `Values`
+    /// names every record that has a value.
     pub fn removes_history(&self) -> bool {
         self.kinds == [SelectorKind::Values] && self.letters_of.is_empty()
     }

@@ -3,6 +3,10 @@
 //! An *erasure* has rules that select records by hashes, and removes them or some of their fields. Readers apply the
 //! rules to each record until the files are rewritten, and the rewrite uses the same function. Erasures are never
 //! deleted, so their hashes are indexed by topic, and the cost for one record does not grow with their number.
+//!
+//! A *selector* names records by one part, such as the key, and its *kind* says which part. A rule applies only below
+//! its `ends`, which have one offset for each partition. A rule without `fields` removes the whole record. To find the
+//! rules of a record, that part is hashed for each kind that occurs in the topic, with the rule's `salt`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

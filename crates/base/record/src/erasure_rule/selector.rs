@@ -63,7 +63,8 @@ impl Selector {
 
 impl SelectorKind {
     /// Visits the value of each selector of this kind that names `record`. If `letters_of` is not empty, `record` is a
-    /// dead letter, and an offset is one of that topic.
+    /// *dead letter*, the copy of an undeliverable record of that topic, and an offset selector means the offset of the
+    /// original.
     pub(crate) fn each_value(
         &self,
         index: PartitionIndex,

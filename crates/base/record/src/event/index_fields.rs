@@ -3,6 +3,8 @@
 //!
 //! These are called its *facts*. The index of the streams is built from them. The value of the record is read only for
 //! a metadata event, which changes how long its stream keeps events.
+//!
+//! *Apply* is the step in which each member executes the committed entries of the log, one after the other.
 
 use bytes::Bytes;
 use daybook_types::StreamVersion;

@@ -1,5 +1,6 @@
-//! Which events a stream keeps: `$maxCount`, `$maxAge` and `$tb` (truncate before), as KurrentDB defines them. They are set by
-//! events of type `$metadata` in the metadata stream. Reads and scavenging both use the limits computed here.
+//! Which events a stream keeps: `$maxCount`, `$maxAge` and `$tb` (truncate before), as KurrentDB defines them. They are
+//! set by events of type `$metadata` in the metadata stream. Reads and *scavenging*, which removes the other events
+//! from the disk, both use the limits computed here.
 
 use daybook_types::{StreamVersion, TimestampMs};
 use serde::{Deserialize, Serialize};

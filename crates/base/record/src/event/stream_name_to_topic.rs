@@ -77,8 +77,9 @@ impl StreamName {
         own_topic(self.category()).unwrap_or_else(|| shared_topic(OTHER_STREAMS_TOPIC))
     }
 
-    /// Whether no `-` separates a category from the id, as in `Account17` and `cart_<uuid>`, so that a topic for the category
-    /// would have only this stream. This decides where stored streams are found: a change needs a new rules version.
+    /// Whether no `-` separates a category from the id, as in `Account17` and `cart_<uuid>`, so that a topic for the
+    /// category would have only this stream. This decides where stored streams are found: a change needs a new
+    /// `RulesVersion`, so that old entries of the log are still executed as before.
     pub fn is_standalone(&self) -> bool {
         let base = self.base();
         let category_has_id = match base.find('-') {

@@ -3,6 +3,9 @@
 //! Compaction and erasure write a new file, but readers must not use it before a checkpoint lists it. Otherwise a crash
 //! could bring removed records back after they had disappeared. So a rewrite is first *running*, then *done*, then
 //! *adopted* by a checkpoint that begins, and finally *published* when that checkpoint is committed.
+//!
+//! The *ends* of a segment (`SegmentEnds`) are its name, its offsets and the valid lengths of its files. A checkpoint
+//! records them, and a start removes all files that it does not list.
 
 use daybook_types::Offset;
 

@@ -1,5 +1,5 @@
-//! Writes the new version of a segment, which is called its next *generation*, for compaction, a scavenge or an
-//! erasure.
+//! Writes the new version of a segment, which is called its next *generation*, for compaction, a *scavenge* of deleted
+//! events, or an *erasure* of personal data.
 //!
 //! It reads one or more old segments, asks the caller's filter which records stay, and writes them to a new file with a
 //! new index. It can also merge small batches. The file is synced in steps, so that the fsyncs of the log do not wait
@@ -28,7 +28,8 @@ pub(super) struct GenerationWriter<'a> {
     files: &'a PartitionFiles,
     generation: u32,
     index_interval_bytes: u64,
-    /// The ends of the new segment after the batches so far. `None` before the first batch.
+    /// The *ends* of the new segment, which are its name, its offsets and the lengths of its files, after the batches
+    /// so far. `None` before the first batch.
     pub ends: Option<SegmentEnds>,
     pub has_changed_values: bool,
     pub merger: Option<BatchMerger>,
@@ -58,7 +59,8 @@ impl<'a> GenerationWriter<'a> {
         }
     }
 
-    /// Writes the kept records of `view`. Returns the number of removed records.
+    /// Writes the kept records of `view`. Returns the number of removed records. A `View` is one old segment. With
+    /// `keeps_last`, its last batch leaves a filler if it loses all records.
     pub fn run<S: RewriteFilter>(
         &mut self,
         view: &View<'_>,

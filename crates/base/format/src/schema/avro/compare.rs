@@ -3,6 +3,10 @@
 //!
 //! The rules are those of the section "Schema Resolution" of Avro's specification. For example, an `int` can be read as
 //! a `long`, and a field that the writer lacks needs a default.
+//!
+//! `Search` ends the recursion of types that contain themselves: `begin` returns false for a pair that is being
+//! compared, or is known to be compatible. Its `spend` counts work, and fails at a limit, because clients choose the
+//! schemas.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::discriminant;

@@ -19,6 +19,7 @@ pub(crate) fn print(types: &Types, inlines_references: bool) -> Result<String, S
 
 struct Printer<'t> {
     types: &'t Types,
+    /// The types before this one are from referenced schemas, and are printed only by their names.
     first_printed: TypeId,
     defined: HashSet<&'t str>,
 }

@@ -4,6 +4,10 @@
 //!
 //! The graph has no titles or descriptions, and it has the target of each `$ref`. So equal graphs have the same meaning,
 //! which is not true of equal texts.
+//!
+//! A `Typed` node has the constraints for values of one type. An `Opaque` node is a keyword such as `if`: its `fixed`
+//! subschemas must never change, and its `widening` ones may accept more in a new version. Equality requires both kinds
+//! to be unchanged.
 
 use super::{ANYTHING, Node, NodeId, Typed};
 
@@ -45,6 +49,8 @@ pub(super) fn size(node: &Node) -> usize {
     }
 }
 
+/// Returns a copy in which all children are the same placeholder, so that `==` compares only the constraints of the
+/// node itself. Also returns those children.
 fn without_edges(typed: &Typed) -> (Typed, Vec<NodeId>) {
     let mut typed = typed.clone();
     let maps = [&mut typed.properties, &mut typed.pattern_properties, &mut typed.dependencies];

@@ -20,6 +20,7 @@ struct Comparison {
     /// The reader's and the writer's message.
     pending: VecDeque<(MessageDescriptor, MessageDescriptor)>,
     seen: HashSet<(String, String)>,
+    /// Only counts the work. It fails at a limit, because clients choose the schemas.
     search: Search,
 }
 
