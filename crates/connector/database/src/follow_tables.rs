@@ -16,7 +16,9 @@ use daybook_handle::ShardHandle;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 
-/// One reading of the catalog of the source's database (*upstream*), for lookups.
+/// One reading of the catalog of the source's database (*upstream*), for lookups. `definitions` is the SQL catalog of
+/// Daybook. In it, a `CapturedTable` describes a SQL table over a topic of the source, and its `upstream` is the name
+/// of the table in the database.
 pub(crate) struct UpstreamTables<'a> {
     source: &'a DatabaseSource,
     definitions: &'a SqlCatalog,
@@ -79,8 +81,8 @@ impl<'a> UpstreamTables<'a> {
     }
 }
 
-/// Records that the topic `other` has rows of the table that is captured into `topic`, so that an erasure reaches them.
-/// Does nothing if `other` does not exist, or if that is already known.
+/// Records that the topic `other` has rows of the table that is captured into `topic`, so that an *erasure*, a request
+/// to remove personal data, reaches them. Does nothing if `other` does not exist, or if that is already known.
 pub(crate) async fn note_same_table(shard: &ShardHandle, topic: &str, other: &str) -> Result<(), CaptureError> {
     let mut from = DerivedFrom::default();
     from.add(topic, Derivation::SameTable, Lsn(0));

@@ -16,7 +16,8 @@ use crate::Shape;
 use crate::step::OutboxEvent;
 use crate::table::{TableEncoding, Value};
 
-/// Converts an inserted row to an event.
+/// Converts an inserted row to an event. `outbox` has the names of the columns that the fields of an event come from,
+/// and `table` describes the columns of `row`.
 pub fn outbox_event(outbox: &Outbox, table: &TableEncoding, row: &[Value<'_>]) -> Result<OutboxEvent, CaptureError> {
     let find = |name: &str| table.columns.iter().position(|column| column.name == name);
     let cell = |name: &str| {

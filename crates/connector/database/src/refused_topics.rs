@@ -1,10 +1,11 @@
 //! Remembers the topics to which a source could not write, so that their tables stop while the others continue.
 //!
 //! Suppose that the schema registry refuses a new column of `orders`. The writer then omits the records of that topic,
-//! and tells the *capture*, which reads the database, to stop the table. But the capture is several steps ahead, and
-//! the *progress* that it has attached to these steps still shows the table as running. After a restart, nothing would
-//! show that records are missing. So the writer adds the topic to each progress that it stores, until the capture has
-//! handled the refusal.
+//! and tells the *capture*, which reads the database, to stop the table. The source stores its output in atomic
+//! *steps*, each with the *progress* from which it continues after a restart. But the capture is several steps ahead,
+//! and the progress of these steps still shows the table as running. After a restart, nothing would show that records
+//! are missing. So the writer adds the topic to each progress that it stores, until the capture has handled the
+//! refusal.
 //!
 //! Invariant: the progress of a step that omits a record has either its topic or its stopped table.
 

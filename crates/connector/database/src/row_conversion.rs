@@ -2,8 +2,8 @@
 //!
 //! A record has the column names of the time at which it was written, and its *schema version* maps those names to ids.
 //! Suppose that `name` was renamed to `title`, and `stock` was added with the default 0. The old row `{"name":"a"}`
-//! then becomes `{"title":"a","stock":0}`. Comparisons and the index for cascades need this to treat old and new
-//! records alike.
+//! then becomes `{"title":"a","stock":0}`. The source needs this to treat old and new records alike, when it compares a
+//! topic with its table in the database, and when it looks for the rows that a foreign key's cascade has changed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

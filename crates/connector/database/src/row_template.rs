@@ -3,6 +3,10 @@
 //! At that point the rows exist only as JSON, and not as values of the database. So the source prepares a
 //! [`RowTemplate`], which has everything of a change record except the row: the topic, the schemas, and the position in
 //! the database's log.
+//!
+//! A change record has Debezium's format, with the fields `before`, `after`, `source` and `op`. A *masked* column is
+//! one whose values the source replaces by the text `MASK`, so a correction must not write an earlier, unmasked value
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! With the option `schemas`, each JSON key and value is wrapped as `{"schema":…,"payload":…}`, as Kafka Connect's JSON
 //! converter does. [`key`] and [`value`] return the beginning of that wrapper. [`event_fields`] describes the same
 //! value for the schema registry.
+//!
+//! The `Shape` of this crate is the form of a column's values in JSON. `Registered` is the type from which an Avro,
+//! Protobuf or JSON schema is generated. The `Dialect` has what differs between PostgreSQL and MySQL.
 
 use daybook_format::{NamedShape, Shape as Registered};
 use serde_json::{Value, json};

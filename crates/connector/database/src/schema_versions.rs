@@ -35,6 +35,8 @@ struct Registered {
 impl SchemaVersions {
     /// Gives a version to the records of the step, and to the records that its comparisons will build from their
     /// templates. Returns whether a topic has got another version, or a value that older rows have in an added column.
+    /// A *comparison* copies a table again, and writes corrections for the rows that differ. `step.described` has the
+    /// columns that were just read from the catalog of the database.
     pub async fn assign(&mut self, writer: &mut StepWriter, step: &mut CaptureStep) -> Result<bool, CaptureError> {
         // A topic can be deleted while its table is not captured.
         if step.topics.is_some() {
@@ -78,6 +80,7 @@ impl SchemaVersions {
             return Ok(None);
         }
         match self.propose(writer, topic, Arc::clone(columns), is_current).await {
+            // Only this table stops: the writer omits its records from now on.
             Err(error) if error.concerns_table => writer.refuse(topic, error).map(|()| None),
             registered => registered.map(Some),
         }

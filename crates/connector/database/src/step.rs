@@ -4,6 +4,9 @@
 //! of an outbox table, and the *progress* from which the capture can continue after them. The writer stores all of that
 //! atomically, so a crash neither loses nor repeats a change. It then confirms the step to the capture, which lets the
 //! database discard that part of its log.
+//!
+//! An *outbox* is a table whose rows become the events of streams. A *copy* reads the existing rows of a table. A
+//! *comparison* copies a table a second time beside its topic, and then corrects the rows in which the topic differs.
 
 use std::sync::Arc;
 

@@ -70,7 +70,8 @@ impl StoppedTables {
         self.obstacles.contains_key(name) || self.failures.get(name).is_some_and(|failure| failure.retry_at.is_some())
     }
 
-    /// The event that stops or continues a table, if its `phase` does not agree with its causes.
+    /// The event that stops or continues a table, if its `phase` does not agree with its causes. The `phase` is what
+    /// the source currently does with the table: copy it, follow its changes, compare it, or nothing.
     pub fn event_for(
         &self,
         source: &DatabaseSource,
@@ -120,9 +121,9 @@ impl StoppedTables {
     }
 }
 
-/// Whether a table can stop while the others continue. The rows of an outbox can be deleted at once, and with
-/// `snapshot = 'never'` the changes are all that arrives, so a comparison cannot replace them. `has_begun` is whether
-/// the changes of the table have been captured until now.
+/// Whether a table can stop while the others continue. The rows of an *outbox*, a table whose rows become events, can
+/// be deleted at once, and with `snapshot = 'never'` the changes are all that arrives, so a comparison cannot replace
+/// them. `has_begun` is whether the changes of the table have been captured until now.
 pub fn can_stop_alone(source: &DatabaseSource, name: &TableName, has_begun: bool) -> bool {
     let is_outbox = source.outbox.as_ref().is_some_and(|outbox| outbox.table == *name);
     !is_outbox && (source.snapshot == SnapshotMode::Initial || !has_begun)

@@ -5,6 +5,11 @@
 //! new table first. It also records which of them the sink's options refer to, so that the options survive a rename.
 //!
 //! A stopped table gets none, because the sink would wait for it. The sink reports each table that has no SQL table.
+//!
+//! A *definition* is an object of Daybook's SQL catalog, such as a table, a source or a sink, stored in the log as the
+//! text of its statement. `ChangeDefinitions` is refused if a definition in its `expected` has changed meanwhile. The
+//! `first_name` of a source or a sink is its name before any rename. A table is *stopped* while a problem keeps the
+//! source from reading it.
 
 use std::collections::BTreeSet;
 

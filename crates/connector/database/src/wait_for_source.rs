@@ -1,10 +1,15 @@
-//! Lets the running source of a database answer `WAIT FOR SOURCE`.
+//! Lets the running source of a database answer `WAIT FOR SOURCE`, which returns when Daybook has everything that the
+//! database had committed.
 //!
 //! The source works in *rounds*. Between two transactions, it asks the database where its log ends. When it has read
 //! and stored everything up to there, the round answers all clients that asked before it began. [`Rounds`] keeps the
 //! open rounds, and pauses between them, so that many clients cause no more queries than one.
 //!
 //! Invariant: a round is reported only after every step up to its position is stored. A round writes no step itself.
+//!
+//! A *step* is one atomic write of the source, and a `Mark` has the number of the last stored one. The *capture* is the
+//! part of the source that reads the database. `CatchUps` says when a client has last asked, and passes the answers
+//! back.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! (`docs/reference/sinks/kafka.md`).
 //!
 //! One Kafka transaction has the records of all tables and the *position* of the sink, so each row is written once. The
-//! position is a record in a separate, compacted topic.
+//! position says how far the sink has read its input. It is a record in a separate, compacted topic.
 //!
 //! A new connection stops the previous writer by taking its transactional id. That is not enough, because a former
 //! leader could take the id back. So the position also has the *epoch*, which numbers the connections of the sink. A
@@ -83,7 +83,9 @@ struct Kafka {
     encoder: RecordEncoder,
     /// Set by `claim`.
     epoch: Epoch,
+    /// The offset after the sink's last record in each partition. An earlier end shows that the topic has lost records.
     written: EndOffsets,
+    /// What [`Contents::scan`] has not read yet.
     unscanned: Vec<(TopicPartition, Range<Offset>)>,
 }
 
@@ -165,6 +167,7 @@ impl Contents for Kafka {
         ))
     }
 
+    /// For each row, what a scan would return after it was written.
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
         // A load that finds only equal rows calls no other method, so its transaction must be committed here before it
         // times out.

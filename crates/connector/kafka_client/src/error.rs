@@ -2,7 +2,8 @@
 //!
 //! [`KafkaCode`] is an error code in the answer of a broker. [`WireError`] is a failure of one connection.
 //! [`ClientError`] is the failure of an operation on a cluster, which can have either cause. Their methods tell a
-//! caller whether a retry can help.
+//! caller whether a retry can help. A `FaultKind` says what to do next: give up (`Reject`, `Corrupt`), ask another
+//! broker (`Redirect`), try again (`RetryLater`), or stop because a newer owner exists (`Fenced`).
 
 mod sentences;
 

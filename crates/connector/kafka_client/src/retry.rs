@@ -40,8 +40,9 @@ impl Retry {
 
 /// The attempts after a server has closed a new connection.
 ///
-/// A member without a leader closes it after a second. A server that requires TLS or a user closes it at once. A fixed
-/// number of attempts therefore outlasts an election, and still reports a refusal in less than a second.
+/// A Daybook server whose cluster has no leader closes it after a second. A server that requires TLS or a user closes
+/// it at once. A fixed number of attempts therefore outlasts an election, and still reports a refusal in less than a
+/// second.
 #[derive(Debug)]
 pub struct Reconnects {
     deadline: Instant,

@@ -33,7 +33,7 @@ use crate::proto::event_store::client::{Empty, StreamIdentifier};
 
 /// For connecting, and for the answer to a ping. It is also the time between pings.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How much the server can send while a step is written.
+/// How much the server can send while the source writes earlier events to the log.
 const WINDOW_BYTES: u32 = 4 << 20;
 /// Above the largest event of KurrentDB.
 const MESSAGE_BYTES_MAX: usize = 17 << 20;
@@ -136,7 +136,8 @@ impl Client {
 
     fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
-        // A promotion must not take the end of a follower for the end of the cluster.
+        // A *promotion*, which ends the import after the last event, must not take the end of a follower for the end of
+        // the cluster.
         request.metadata_mut().insert("requires-leader", AsciiMetadataValue::from_static("true"));
         if let Some(authorization) = &self.authorization {
             request.metadata_mut().insert("authorization", authorization.clone());

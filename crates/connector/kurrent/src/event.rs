@@ -2,6 +2,9 @@
 //!
 //! This file also recognizes the events that need special treatment in an import: tombstones, which delete a stream,
 //! access lists, and the events of excluded streams.
+//!
+//! Daybook does not enforce access lists. So the import stops at one, unless the option `omit_acl` lets it remove the
+//! list. The metadata of the stream `x` is in the stream `$$x`, and `$$` is `METADATA_PREFIX`.
 
 use std::fmt;
 

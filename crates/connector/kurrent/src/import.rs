@@ -5,6 +5,10 @@
 //!
 //! If the log refused one event, it would still accept the rest of its step, and that event would be lost. So each
 //! event is checked first, against a state that includes all earlier steps and that no other writer can change.
+//!
+//! That state belongs to the import alone, because the topics of the import are marked as its *mirror*
+//! (`MIRROR_CONFIG`). `CaptureError::lost` stops the source until a user intervenes, whereas it connects again after
+//! other errors.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -44,8 +48,8 @@ pub(crate) struct Import<'a> {
     context: &'a SourceContext,
     step: u64,
     last: Option<LastEvent>,
-    /// The version that the next event must have, for the streams of the current step. It is `DELETED` after a
-    /// tombstone.
+    /// The version that the next event must have, for the streams of the current step. After a tombstone it is
+    /// `DELETED`, which is above every valid version.
     next_versions: HashMap<StreamName, StreamVersion>,
 }
 
@@ -183,6 +187,7 @@ impl<'a> Import<'a> {
         let check = StreamCheck {
             topic: topic.id,
             name: first.stream.clone().into(),
+            // The first event gets exactly this version. After a gap, the earlier events count as truncated.
             expected: ExpectedVersion::Imported(version),
         };
         self.next_versions.insert(stream, if last.is_tombstone() { DELETED } else { last.version.next() });

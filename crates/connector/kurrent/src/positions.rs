@@ -3,6 +3,9 @@
 //! A subscriber that moves to Daybook has a checkpoint from KurrentDB. Positions are byte offsets there, so the import
 //! cannot keep them. But each imported event has its former position in a header, and the order is the same. So a
 //! binary search finds the event, and no map is stored.
+//!
+//! Here a `Position` numbers the events of all streams in their order. The *promotion* of the source ends the import.
+//! Until then, only a checkpoint that the import has reached can be translated.
 
 use std::ops::{Bound, RangeBounds};
 

@@ -59,7 +59,8 @@ async fn listed(context: &SourceContext, client: &Client) -> Result<Vec<Subscrip
     if context.source.options().flag("subscriptions", true)? { client.subscriptions().await } else { Ok(Vec::new()) }
 }
 
-/// `None` if its stream is not imported.
+/// What the subscription reads: `$all`, one stream, or a stream of links such as `$ce-order`. `None` if its stream is
+/// not imported.
 fn source_of(context: &SourceContext, info: &SubscriptionInfo) -> Result<Option<Source>, CaptureError> {
     let name = SubscriptionName::new(&info.event_source, &info.group_name).to_string();
     if info.event_source == ALL && context.shard().subscriptions().iter().all(|(known, _)| *known != name) {
@@ -88,6 +89,7 @@ async fn start_of(
             .map(Bound::Excluded)
             .or(AllPosition::parse(start).map(Bound::Included))
         {
+            // `first_from` translates the upstream position to the local one from which the same events follow.
             Some(from) => first_from(context, from).await.map(|position| StartFrom::At(position.0)),
             None => Ok(StartFrom::End),
         };

@@ -27,12 +27,14 @@ pub(crate) struct KurrentUpstream {
 
 #[async_trait]
 impl Upstream for KurrentUpstream {
+    /// Checks the options and the connection, and warns about subscriptions that would not be copied. Creates nothing.
     async fn examine(&self, context: &SourceContext, _is_new: bool) -> Result<Vec<String>, CaptureError> {
         partitions(context.source.options())?;
         omits_acl(context.source.options())?;
         subscriptions::examine(context, &Client::connect(&context.source.resolve()?).await?).await
     }
 
+    /// Translates a subscriber's checkpoint in KurrentDB to the position of the same event here.
     async fn map_position(&self, context: &SourceContext, position: &str) -> Result<u64, CaptureError> {
         positions::map_checkpoint(context, position).await
     }

@@ -152,6 +152,7 @@ impl<T: BlockingTarget> Target for Adapter<T> {
             return Ok(());
         }
 
+        // `parked` has the keys whose new rows the target has refused. Their earlier rows must survive the load.
         let parked = parked.clone();
         self.call(move |target| target.keep(&parked)).await
     }

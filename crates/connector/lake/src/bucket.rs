@@ -21,6 +21,7 @@ const OPTION_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct SinkBucket {
     pub(super) client: ObjectClient,
     pub(super) name: BucketName,
+    /// Lets this blocking code wait for a request, and fails the wait when the sink stops.
     requests: Requests,
 }
 

@@ -3,7 +3,8 @@
 //! A sink sends either *upserts*, which replace or delete the row with their key, or *appends*, which only add rows.
 //! Besides the values, a batch says what a target needs to write them safely a second time: a version that increases
 //! with each write, and for each append its origin in the log. A refused row is *parked*, which means that it is set
-//! aside for a retry.
+//! aside for a retry. The *target* is the code that writes to the other system, and an *LSN* is the number of an entry
+//! in the log.
 
 use std::sync::Arc;
 

@@ -5,6 +5,9 @@
 //!
 //! For example, the target has `amount` (id 2) and `amount_new` (id 3), and the input now has only `amount` (id 3). The
 //! target renames `amount` to `amount_dropped`, and then `amount_new` to `amount`. No value is removed.
+//!
+//! The *input* is the table or view that the sink reads, and its column ids survive renames. The *target* is the table
+//! in the other system. A `TargetSpec` describes the input to the code that writes there.
 
 use std::collections::{BTreeMap, BTreeSet};
 

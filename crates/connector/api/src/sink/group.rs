@@ -48,8 +48,10 @@ pub trait TargetGroup: Send {
     /// Makes the flushed writes durable, and stores these positions. They include every table that was written.
     async fn commit(&mut self, positions: &[(usize, SinkPosition)]) -> Result<(), TargetError>;
 
+    /// For upserts: the writes up to [`Self::end_load`] are the whole contents of the table.
     async fn begin_load(&mut self, table: usize, version: WriteVersion) -> Result<(), TargetError>;
 
+    /// Removes the rows that the load did not write, except those of the `parked` keys, whose new rows were refused.
     async fn end_load(&mut self, table: usize, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError>;
 
     /// The same as [`crate::sink::Target::load_commit_interval`]. A group also returns `None` while it delays rows that refer to
@@ -58,14 +60,17 @@ pub trait TargetGroup: Send {
 
     async fn check_idle(&mut self) -> Result<(), TargetError>;
 
+    /// For upserts: the indexes of the rows whose keys the target lacks. `None` if it cannot tell.
     async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError>;
 
     async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError>;
 
+    /// Says why committed rows are missing, if the target has noticed that.
     fn take_loss(&mut self, _table: usize) -> Option<String> {
         None
     }
 
+    /// The interface that reads the rows back from the target, if it has one.
     fn contents(&mut self, table: usize) -> Option<&mut dyn Contents>;
 
     fn column_ids(&self, _table: usize) -> Option<ColumnIds> {

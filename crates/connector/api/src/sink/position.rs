@@ -4,6 +4,9 @@
 //! The *position* is committed with the rows, so that the next connection knows where to continue, and notices if the
 //! target has lost a commit. It also lists the *parked* appends, which the target has refused and which wait for a
 //! retry.
+//!
+//! The *target* is the other system. A sink that sends *appends* only adds rows there, and an `Origin` identifies such
+//! a row by the partition and the offset of its record. An *LSN* is the number of an entry in Daybook's log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,8 +17,8 @@ use uuid::Uuid;
 
 use crate::sink::{Origin, TargetError};
 
-/// The fencing token of one connection, below 2³¹. Only a lease holder can obtain one, and it is higher than all earlier ones,
-/// also after a restore.
+/// The fencing token of one connection, below 2³¹. Only the member that holds the lease to run the sink can obtain one,
+/// and it is higher than all earlier ones, also after a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Epoch(pub u32);
 

@@ -1,8 +1,9 @@
 //! Builds and checks the names of the tables, paths and topics that a sink writes.
 //!
-//! An administrator can limit a connection to certain targets, such as `reports.*`. Each kind of sink uses these
-//! functions to say what it writes, and the runtime compares that with the list. A system can accept several spellings
-//! of one name, such as a path with `..`. Only the spellings whose meaning is certain are accepted here.
+//! An administrator can limit a *connection*, which is a stored address with credentials that sinks use, to certain
+//! targets, such as `reports.*`. Each kind of sink uses these functions to say what it writes, and the runtime compares
+//! that with the list. A system can accept several spellings of one name, such as a path with `..`. Only the spellings
+//! whose meaning is certain are accepted here.
 //!
 //! For a sink with several tables, [`fill_template`] derives the name of each target from an option such as
 //! `shop-{table}`.

@@ -1,8 +1,9 @@
 //! Passes requests for comparisons from a statement to the running source, and the results back.
 //!
-//! `VERIFY SOURCE` compares captured tables with their database. Only the running source can do that, because it must
-//! read both at the same position of the database's log. The statement leaves a request for each table here, and waits.
-//! The source takes the requests between two transactions, and answers each with the difference.
+//! `VERIFY SOURCE` compares the tables that a source has copied into topics with their originals in the database. Only
+//! the running source can do that, because it must read both at the same position of the database's log. The statement
+//! leaves a request for each table here, and waits. The source takes the requests between two transactions, and answers
+//! each with the difference.
 
 use daybook_connector_statements::source::{ComparisonReason, TableDifference, TableName};
 use tokio::sync::{mpsc, watch};

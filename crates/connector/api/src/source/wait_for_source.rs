@@ -1,7 +1,8 @@
 //! Lets clients wait until a source has everything that its database has committed, as in `WAIT FOR SOURCE`.
 //!
-//! An application that writes to its own database gets no token from Daybook, so it cannot name the LSN that it needs.
-//! [`CatchUps`] passes its request to the running source, and the answer back.
+//! An application that writes to its own database does not learn which entry of Daybook's log will have that write, so
+//! it cannot wait for that entry by its number (*LSN*). [`CatchUps`] passes its request to the running source, and the
+//! answer back.
 //!
 //! The source works in *rounds*: it asks the database where its log ends, and reports when everything before that is
 //! stored. A round answers all clients that asked before it began, so the load on the database does not depend on their
@@ -56,15 +57,16 @@ impl CatchUps {
         });
     }
 
-    /// Says whether the writer omits the records of a table that the capture has not stopped yet. Call it before a step
-    /// that omits any is confirmed.
+    /// Says whether the writer omits the records of a table that the capture has not stopped yet. Call it before any
+    /// such write is confirmed to the capture.
     pub fn set_omitting(&self, is_omitting: bool) {
         if self.omission.borrow().0 != is_omitting {
             self.omission.send_replace((is_omitting, Some(Instant::now())));
         }
     }
 
-    /// Waits briefly for a round that began after the client first asked, which was `age` ago.
+    /// Waits briefly for a round that began after the client first asked, which was `age` ago. `applied` returns the
+    /// newest LSN that this member has executed. After `NotYet`, the caller repeats the request.
     pub async fn wait(
         &self,
         age: Duration,

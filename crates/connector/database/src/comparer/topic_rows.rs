@@ -1,8 +1,9 @@
 //! Reads the change records in the topic of a captured table, and passes them on as JSON.
 //!
-//! A comparison with the database needs them, and so does the index for cascades in MySQL. The reader includes the open
-//! transaction of the source, which commits together with whatever is computed from these records. It reports a *doubt*
-//! if the records may not give all rows, for example because retention has removed some.
+//! A comparison with the database needs them, and so does the index that finds the rows changed by a foreign key's
+//! cascade, which MySQL does not log. The reader includes the open transaction of the source, which commits together
+//! with whatever is computed from these records. It reports a *doubt* if the records may not give all rows, for example
+//! because retention has removed some.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -82,7 +83,9 @@ impl<R: TakesChanges> TopicRows<R> {
                 continue;
             }
 
-            // Only the source writes here, and its open transaction commits together with the difference.
+            // Only the source writes here, and its open transaction commits together with the difference. A *cut* says
+            // where the partition ends and which transactions are open. This one lists none, so nothing is hidden as
+            // uncommitted.
             let cut = PartitionCut { end: ends.end_offset, open: Vec::new() };
             let chunk = ShardClient::from(shard.clone()).visible_in(id, next..cut.end, &cut).next().transpose();
             let failed = |error| CaptureError::new(format!("cannot read the topic {}: {error}", topic.name));

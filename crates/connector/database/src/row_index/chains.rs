@@ -1,5 +1,5 @@
-//! The storage of the index with which a source finds the rows that a cascade changes: a hash table in a file that only
-//! grows.
+//! The storage of the index with which a source finds the rows that a foreign key's cascade changes, which MySQL does
+//! not log: a hash table in a file that only grows.
 //!
 //! The rows of a table can exceed the memory. So memory has only the position of the newest node of each bucket, and
 //! each node in the file has the position of the one before it. A write therefore reads nothing, and a search finds the
@@ -32,6 +32,7 @@ pub(super) struct Node {
     pub hash: u128,
     /// The position of the previous node in its bucket, or 0.
     pub earlier: u64,
+    /// A value that the caller stores with the node, and that only the caller interprets.
     pub number: u64,
     data_bytes: u64,
 }
@@ -85,6 +86,7 @@ impl Chains {
         self.file.bytes() + self.unwritten.len() as u64
     }
 
+    /// Makes all nodes unreachable. The file keeps them.
     pub fn clear(&mut self) {
         self.buckets.fill(0);
     }
@@ -95,6 +97,7 @@ impl Chains {
         self.nodes_max = self.nodes_max.max(self.nodes * 2);
     }
 
+    /// Whether the chains are so long that the caller should build a new table.
     pub fn is_overgrown(&self) -> bool {
         self.nodes > self.nodes_max
     }

@@ -3,6 +3,10 @@
 //!
 //! Each table needs two topics: one for its records, and a compacted one for the position of the sink. This file also
 //! chooses the transactional id, which all tables of the sink share.
+//!
+//! The *position* says how far the sink has read its input, and names the sink that owns the topic. A `TargetSpec`
+//! describes one table of the sink. Connecting must not disturb a running writer, so that writer is fenced only later,
+//! by `claim`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +35,7 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 const NEW_TOPIC_ATTEMPTS_MAX: usize = 100;
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(100);
 
+/// For a sink with several tables, fills in `{table}` and `{schema}` in the option `topic` of one table.
 pub(super) fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
     let default = format!("{sink}.{{table}}");
     let template = options.get("topic").unwrap_or(&default).to_owned();
@@ -38,6 +43,7 @@ pub(super) fn name_target(options: &mut TargetOptions, sink: &str, name: &SinkTa
     fill_template(options, "topic", &default, name)
 }
 
+/// Only checks that the cluster accepts the credentials.
 pub(super) async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
     connect_cluster(&spec.options).await.map(drop)
 }

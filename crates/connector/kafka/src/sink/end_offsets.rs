@@ -1,8 +1,9 @@
 //! Notices that a partition that a Kafka sink writes has lost its last records.
 //!
-//! Suppose that the sink has written up to offset 100, and an unclean election then chooses a replica that ends at offset 80.
-//! The position is in another topic, so it does not go back. The sink therefore stores the end of each partition with its
-//! position. An earlier end, or an earlier offset for a new batch, shows the loss.
+//! Suppose that the sink has written up to offset 100, and an unclean election then chooses a replica that ends at
+//! offset 80. The *position*, which says how far the sink has read its input, is in another topic, so it does not go
+//! back. The sink therefore stores the end of each partition with its position. An earlier end, or an earlier offset
+//! for a new batch, shows the loss.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

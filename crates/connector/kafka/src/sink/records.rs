@@ -28,6 +28,7 @@ impl OutgoingRecord {
 }
 
 /// One for each row. Copies of records, and rows without a key, keep the order of the partition that they come from.
+/// `batch.origins` has that partition, unless the rows are *upserts*, which replace or delete the row of their key.
 pub(super) fn records_of(
     spec: &TargetSpec,
     encoder: &RecordEncoder,
@@ -37,6 +38,7 @@ pub(super) fn records_of(
     let rows = 0..batch.rows.num_rows();
     let same_partition =
         |row: usize| PartitionIndex(batch.origins.get(row).map_or(0, |origin| origin.partition.0 % partitions));
+    // `is_records` means a sink `FROM TOPIC`.
     if spec.is_records {
         let copy = |row| Some(OutgoingRecord { partition: same_partition(row), record: Ok(copied(&batch.rows, row)?) });
         return rows.map(copy).collect::<Option<_>>().ok_or_else(|| TargetError::invalid("the rows are not records"));

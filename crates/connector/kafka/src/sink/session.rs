@@ -25,7 +25,8 @@ pub(super) struct Session {
     pub transactional_id: String,
     /// The topics whose load has not ended.
     pub loading_topics: BTreeSet<String>,
-    /// Whether the open transaction of an earlier writer has hidden a position, so that other tables need not wait too.
+    /// Whether the open transaction of an earlier writer has kept the sink from reading the stored progress of a table
+    /// while it connected. The other tables then do not wait for theirs.
     pub has_hidden_position: bool,
     producer: Option<TransactionalProducer>,
     transaction_began: Option<Instant>,

@@ -4,9 +4,10 @@
 //! Suppose that the mirror has copied a key, and is then paused for two days. The key is deleted upstream, and one day
 //! later, compaction removes its tombstone. The mirror finds only a missing offset, as it does for any replaced record.
 //!
-//! A broker keeps a tombstone for at least `delete.retention.ms` after it has become stable. So the mirror remembers for
-//! each partition a time at which all stable records were among those that it has copied since. A missing offset is
-//! harmless while that time is more recent than `delete.retention.ms`. Only the clock of this cluster is used.
+//! A broker keeps a tombstone for at least `delete.retention.ms` after it has become *stable*, which means that it is
+//! below the last stable offset. So the mirror remembers for each partition a time at which all stable records were
+//! among those that it has copied since. A missing offset is harmless while that time is more recent than
+//! `delete.retention.ms`. Only the clock of this cluster is used.
 
 use daybook_types::{Offset, TimestampMs};
 
@@ -43,7 +44,8 @@ impl CaughtUp {
         }
     }
 
-    /// Whether an offset that is missing at `now` can have been a tombstone for a copied key.
+    /// Whether an offset that is missing at `now` can have been a tombstone for a copied key. `origin` has the configs
+    /// of the upstream topic.
     pub fn can_miss_tombstones(self, origin: &Origin, now: TimestampMs) -> bool {
         let is_compacted = origin.config("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         is_compacted && now.0.saturating_sub(self.at.0) > retention_ms(origin)

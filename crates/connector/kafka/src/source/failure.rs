@@ -21,7 +21,8 @@ pub(crate) fn kafka_failed(error: impl Into<ClientError>) -> CaptureError {
     }
 }
 
-/// The local topic cannot be continued with the records of the upstream one.
+/// The local topic cannot be continued with the records of the upstream one. `CaptureError::lost` stops the source
+/// until a user intervenes.
 pub(crate) fn diverged(topic: &str, what: String) -> CaptureError {
     let remedy = format!(
         "Delete the local topic {topic} to copy it from the start, or add it to exclude_topics to keep it. Then resume the source."

@@ -30,6 +30,7 @@ pub const KIND: UpstreamKind = UpstreamKind {
         names: &["kafka"],
         address: ("brokers", "host:9092"),
         options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
+        // It copies topics unchanged, and can be *promoted*, which ends the copy and lets clients write to them.
         is_mirror: true,
         upstream_objects: None,
     },

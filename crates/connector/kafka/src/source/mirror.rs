@@ -45,6 +45,7 @@ pub(crate) struct Mirror<'a> {
 
 #[async_trait]
 impl Upstream for KafkaUpstream {
+    /// Checks that the source can work as defined. Creates nothing.
     async fn examine(&self, context: &SourceContext, is_new: bool) -> Result<Vec<String>, CaptureError> {
         let (options, schemas) = configure(context)?;
         let mut cluster = options.connect().await?;
@@ -93,6 +94,7 @@ impl Upstream for KafkaUpstream {
         }
     }
 
+    /// Renews the lag in the status of a source that is paused, stopped or about to retry.
     async fn observe(&self, context: &SourceContext) -> Result<(), CaptureError> {
         let (options, _) = configure(context)?;
         let mut cluster = options.connect().await?;
@@ -107,7 +109,8 @@ impl Upstream for KafkaUpstream {
 }
 
 impl Mirror<'_> {
-    /// Starts the fetchers again whenever the partitions or their leaders change.
+    /// Starts the fetchers again whenever the partitions or their leaders change. A `Layout` lists the copied
+    /// partitions by the address of their upstream leader.
     async fn follow_topics(&self, mut layout: Layout) -> Result<Infallible, CaptureError> {
         loop {
             layout = tokio::select! {

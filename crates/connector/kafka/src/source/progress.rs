@@ -1,8 +1,9 @@
 //! What a Kafka source stores in the log about the topics that it copies.
 //!
-//! It needs no offsets, because it continues at the end of each local partition. But it must notice if the upstream
-//! topic was created again, truncated or reconfigured meanwhile. So it stores the id, the leader epochs and the configs
-//! that it last saw. These rarely change, so most writes omit them.
+//! It needs no offsets, because the copy has the same offsets as the original, so it continues at the end of each local
+//! partition. But it must notice if the *upstream* topic, the one in the other cluster, was created again, truncated or
+//! reconfigured meanwhile. So it stores the id, the leader epochs and the configs that it last saw. These rarely
+//! change, so most writes omit them.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +28,7 @@ pub(crate) struct Origin {
     /// The upstream leader epoch of the last batch. With it, the broker detects that its log was truncated.
     pub epochs: BTreeMap<PartitionIndex, LeaderEpoch>,
     /// A time at which all stable upstream records were among those that are copied now. See `expired_tombstones.rs`.
+    /// It shows whether a tombstone can have expired upstream before it was copied.
     pub caught_up: BTreeMap<PartitionIndex, TimestampMs>,
 }
 

@@ -1,8 +1,9 @@
 //! Proposes the writes of a Kafka source to the log.
 //!
-//! Each write is a numbered *step*, and several can be in flight. Apply accepts only the next number, so after it has
+//! Each write is a numbered *step*, and several can be in flight. The log accepts only the next number, so after it has
 //! refused one step, it also refuses all later ones. The fetchers of all upstream brokers share this writer. It adds
-//! the stored facts about the upstream topics to a step only if they have changed.
+//! the *progress* to a step only if that has changed. The progress (`Origins`) has the ids, configs and leader epochs
+//! of the other cluster's topics. The step itself is the command `AdvanceMirror`.
 
 use std::sync::Arc;
 

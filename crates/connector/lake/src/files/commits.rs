@@ -1,4 +1,5 @@
-//! Commits the files of a sink `INTO FILES` together with its position, in a storage that has no transactions.
+//! Commits the files of a sink `INTO FILES` together with its position, in a storage that has no transactions. The
+//! *position* says how far the sink has read its input.
 //!
 //! After a crash, the sink repeats rows in batches with other bounds, so it cannot simply overwrite its files. Instead:
 //!
@@ -11,8 +12,8 @@
 //! Earlier manifests are deleted, and an old writer can create one of them again. So a manifest counts only if it is
 //! the last.
 //!
-//! If the last manifest or the newest data file is missing, the sink reports a loss. Older files are not checked,
-//! because they can expire.
+//! If the last manifest or the newest data file is missing, the sink reports a *loss*, a sentence that says why
+//! committed rows are missing. Older files are not checked, because they can expire.
 //!
 //! The *epoch* numbers the connections of the sink. A new connection *claims* the directory with a manifest that has
 //! its epoch, and a writer that finds a higher one stops. A reported loss stays in the manifests until the runtime has
