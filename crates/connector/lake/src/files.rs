@@ -6,6 +6,10 @@
 //! Files never change, so upserts are written as a log of changes. The extra column `_daybook_op` says what each row
 //! means: `upsert`, `delete`, `reset` or `keep`. A *load*, which sends all rows again, begins with a `reset`, which
 //! tells readers to discard the earlier rows. If the load cannot write the new row of a key, a `keep` exempts that key.
+//!
+//! The *spool* is that temporary file. A new connection *claims* the directory with a higher *epoch*, so that an
+//! earlier one can no longer commit. A *refused* row is one that the target cannot store. The sink sets it aside with
+//! the reason, and continues with other rows. A *loss* means that a committed file has disappeared.
 
 mod commits;
 #[cfg(test)]
@@ -123,7 +127,9 @@ impl BlockingTarget for Files {
         let nulls = self.spec.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1));
         let reset = self.changes(nulls.collect(), vec!["reset"], version)?;
         self.push(&reset, &[])?;
+        // The load sends all rows again, so an earlier loss no longer matters.
         self.commits.take_loss();
+        // True says that the next commit removes earlier rows. The load is then committed only as a whole.
         Ok(!self.commits.is_empty())
     }
 
@@ -170,6 +176,7 @@ impl Files {
             Format::Json => json_lines(rows)?,
             Format::Csv => csv_lines(rows)?,
         };
+        // Also refuse each append that follows a refused row with its key, so that it cannot overtake that row.
         columns::keep_order(order_keys, &mut refusals);
 
         let partitions = partitioning::split(self.partitioning.as_ref(), rows, |row| !refusals.contains_key(&row))?;

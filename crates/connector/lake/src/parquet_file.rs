@@ -42,7 +42,7 @@ impl ParquetWriter {
         writer.map(Self).map_err(TargetError::invalid)
     }
 
-    /// Records the types that the columns had before their conversion.
+    /// Records the SQL types of the columns that were converted to text for Parquet, in the metadata of the file.
     pub(crate) fn keep_types(&mut self, original: &SchemaRef) {
         self.0.append_key_value_metadata(daybook_value::files::types_of_texts(original));
     }

@@ -32,6 +32,7 @@ pub(crate) struct Spool<P> {
 
 impl<P: Ord> Spool<P> {
     pub(crate) fn new(spec: &TargetSpec) -> Result<Self> {
+        // A table has a name only if its sink has several.
         let bytes_max = if spec.table.name.is_some() { SHARED_SPOOL_BYTES_MAX } else { SPOOL_BYTES_MAX };
         Ok(Self { file: temporary_file(&spec.scratch_directory)?, bytes: 0, bytes_max, starts: BTreeMap::new() })
     }

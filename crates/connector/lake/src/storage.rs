@@ -3,6 +3,9 @@
 //!
 //! A file is complete and durable when the call that writes it returns. Every local path is checked against
 //! `sinks.directory`, because a catalog or a manifest can name any path.
+//!
+//! `sinks.directory` is the server's setting for the only directory in which sinks may use local files. All calls
+//! block. `Requests` lets them wait for the network, and ends them when the sink stops.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek};

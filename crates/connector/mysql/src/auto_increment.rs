@@ -2,6 +2,9 @@
 //!
 //! When an application moves to the target of a sink, `ALTER SINK … FINISH` advances the sequences there to these
 //! values. The rows alone are not enough, because the highest ids can have been deleted.
+//!
+//! A *captured* table is one that the source copies from MySQL. A *sink* can write it on to another database, its
+//! *target*.
 
 use std::collections::BTreeMap;
 

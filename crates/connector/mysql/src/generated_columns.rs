@@ -2,6 +2,8 @@
 //!
 //! If `email` is masked, then a column that is generated as `lower(email)` would reveal it. So the source withholds a
 //! generated column together with its inputs.
+//!
+//! A user *masks* a column in the options of the source, to keep its real values out of the records.
 
 use daybook_connector_statements::source::GeneratedColumn;
 

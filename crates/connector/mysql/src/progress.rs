@@ -2,6 +2,11 @@
 //!
 //! It has the ids of the captured transactions, and for each table its columns and how far its copy has come. It is
 //! stored as JSON, atomically with the records, and changes only between transactions.
+//!
+//! A table has a `Phase`: its rows are being copied to its topic, the source only follows its changes, it is being
+//! compared, or it is stopped. A *comparison* is a second copy, of which only the differences to the topic are
+//! published. A copy reads *chunks* of rows in key order. A *step* is one atomic write of records and progress to the
+//! log.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +25,8 @@ type Tables = TrackedTables<TableName, TableProgress>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MySqlProgress {
     pub captured: GtidSet,
+    /// Fingerprints of captured transactions, by which the source notices that the server was restored or has failed
+    /// over.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
     /// The position before the oldest XA transaction that is prepared and has not ended.

@@ -11,7 +11,8 @@ use daybook_connector_api::source::CaptureError;
 use crate::connection::{Connection, Flavor};
 use crate::table_definitions::Catalog;
 
-/// A variable that the server does not have is not required.
+/// The values that these variables must have. [`check_required`] skips a variable that the server does not have, such
+/// as `gtid_mode` in MariaDB. Only a missing `binlog_row_metadata` is an error, which [`check`] reports.
 const REQUIRED: [(&str, &str); 6] = [
     ("binlog_format", "ROW"),
     ("binlog_row_image", "FULL"),

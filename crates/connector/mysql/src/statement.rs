@@ -43,6 +43,7 @@ pub(crate) enum Statement {
     Other,
 }
 
+/// What a statement does to the rows of its tables. Of the clauses of one `ALTER TABLE`, the greatest effect counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Effect {
     /// Earlier records still describe the rows.
@@ -93,7 +94,7 @@ impl Statement {
             }
             "ALTER" if tokens.eat("TABLE") => alter(tokens, may_remove_rows)?,
             "DROP" if tokens.eat("TABLE TABLES") => Self::Tables(Effect::ReplacesRows, tokens.tables()),
-            // The capture decides whether a renamed table replaces another.
+            // A rename keeps the rows. The caller decides whether the table replaces another one that had the new name.
             "RENAME" if tokens.eat("TABLE TABLES") => Self::Tables(Effect::KeepsRows, tokens.tables()),
             "DROP" | "CREATE" if (verb == "DROP" || may_remove_rows) && tokens.eat("DATABASE SCHEMA") => {
                 tokens.eat_all("IF EXISTS");
@@ -129,10 +130,11 @@ fn clause_effect(mut clause: Tokens<'_>, names: &mut Vec<TableName>) -> Effect {
     let verb = clause.name().unwrap_or_default().to_ascii_uppercase();
     match verb.as_str() {
         _ if clause.has("PRIMARY") => Effect::ReplacesRows,
-        // The catalog may no longer have this key, and the source then does not know what it has changed.
+        // The binlog omits the changes that such a key makes. The key may be dropped again before the source reads the
+        // catalog, and the source would then never learn of those changes.
         "ADD" if clause.has("FOREIGN") && clause.has("CASCADE SET") => Effect::ChangesValues,
         "ADD" | "DROP" | "RENAME" | "ALTER" if clause.eat(INDEXES) => Effect::KeepsRows,
-        // A new list of values can omit rows.
+        // A partition with a new list of values can lose the rows that the list omits.
         "REORGANIZE" => Effect::ReplacesRows,
         "DROP" if clause.eat("PARTITION") => Effect::ReplacesRows,
         "TRUNCATE" | "DISCARD" | "IMPORT" => Effect::ReplacesRows,

@@ -3,6 +3,10 @@
 //! The cause can be one member, which lacks a route to the target or a password file. So while a sink fails, every
 //! member reads its secrets and signs in to the target, without changing anything. If only some members succeed, one of
 //! them takes over the sink. If the target is down for all, nothing moves.
+//!
+//! A *sink* writes a table or a view to another system, its *target*. `AbilityChecks` decides when to run each
+//! `WorkCheck`, and records the results for the other members. `owner_verdict` says whether the owner of the sink still
+//! has the rights to run it.
 
 use std::sync::{Arc, Weak};
 
@@ -50,6 +54,7 @@ fn work_checks(environment: &Arc<Environment>) -> Vec<WorkCheck> {
 /// `None` for a sink that must not connect now, or whose target is this cluster.
 fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<WorkCheck> {
     let sink = item.sink().ok().filter(|sink| !sink.paused && sink.written_topic().is_none())?.clone();
+    // A promotion, in which a second region takes over, can pause a sink whatever its own options say.
     if item.is_paused_by_promotion() {
         return None;
     }

@@ -8,6 +8,9 @@
 //! - After a `Gap`, an unavailable target or a newer writer, it shows the sink as retrying, and connects again soon.
 //! - After an invalid option, right or type, it shows the sink as failed, and retries slowly. If that concerns one of
 //!   several tables and repeats, it can *stop* that table, so that the next connection omits it.
+//!
+//! A *sink* writes its *input*, a table, view or topic, to a *target* in another system. The *runner* is the task that
+//! connects again after each fault. `of_table` attributes an error to one of several tables.
 
 use arrow::error::ArrowError;
 use daybook_command::{ProposeError, SinkRefusal};

@@ -42,7 +42,8 @@ impl CapturedTopics {
         topics.is_empty() || !shard.are_complete(topics, lsn).contains(&false)
     }
 
-    /// Fails if `table` is still incomplete, and no source will complete it.
+    /// Fails if `table` is still incomplete, and no source will complete it. A table is *released* if its source no
+    /// longer captures it, or was dropped.
     fn check_captured(&self, table: &CapturedTable, shard: &ShardClient) -> Result<(), Fault> {
         let now = shard.applied();
         let is_released = table.is_missing || self.view.definitions().source_of(table).is_none();

@@ -50,13 +50,14 @@ pub(crate) fn header<'r>(headers: &'r [RecordHeader], wanted: &[u8]) -> Option<&
     headers.iter().find(|(name, _)| name == wanted)?.1.as_ref()
 }
 
-/// Below this offset, every transaction has ended.
+/// The offset below which every transaction has ended. A *cut* is the state of a partition at one LSN, and `open` has
+/// its open transactions with their first offsets.
 pub(crate) fn stable_end(cut: &PartitionCut) -> Offset {
     cut.open.first().map_or(cut.end, |(_, first)| *first)
 }
 
-/// Reads the first chunk of `offsets`, and removes the data that a running erasure has not yet removed from the files.
-/// `offsets` must not be empty, and `records_max` must not be 0.
+/// Reads the first chunk of `offsets`. An *erasure* removes the data of a person, and needs time to rewrite the files,
+/// so its rules are also applied to what is read. `offsets` must not be empty, and `records_max` must not be 0.
 pub(crate) fn read(
     shard: &ShardClient,
     partition: PartitionId,

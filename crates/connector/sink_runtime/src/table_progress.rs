@@ -50,7 +50,8 @@ pub(crate) struct TableProgress {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum LoadState {
     Required,
-    /// The load began at `version`. With a cursor, the target has committed the rows before it.
+    /// The load began at `version`. A *cursor* marks a row in the order of the load. If there is one, the target has
+    /// committed the rows before it.
     Running {
         version: WriteVersion,
         cursor: Option<Vec<u8>>,
@@ -134,7 +135,8 @@ impl StoredTables {
         id != ONLY_TABLE && table.version == UNKNOWN.version && !table.load.can_continue()
     }
 
-    /// Forgets all tables except these.
+    /// Forgets all tables except these. A table that is in the report gets the value `UNKNOWN` in `recent`, which hides
+    /// it until the report is written again.
     pub fn keep_only(&mut self, ids: &BTreeSet<&str>) {
         self.recent.retain(|id, table| ids.contains(id.as_str()) && self.settled.get(id) != Some(table));
         let others = self.settled.keys().filter(|id| !ids.contains(id.as_str()));

@@ -13,6 +13,9 @@
 //! The *basis* is a hash of the input from which the rows are computed. If the stored basis differs from the present
 //! one, the sink *loads*, which is that comparison. `sent` is the highest LSN whose rows the topic can have, and
 //! `held_after` tells the view which changes it must keep for the changelog.
+//!
+//! A *cut* has the end offsets of the topic's partitions at one LSN. `SinkChange` is the command that an ordinary sink
+//! would write to the log, and its *epoch* numbers the sink's connections.
 
 use std::sync::Arc;
 

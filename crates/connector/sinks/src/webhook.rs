@@ -9,6 +9,9 @@
 //!
 //! A *load* sends all rows again. Its end is announced by the event `load.completed`, after which the receiver can
 //! delete the rows with older versions. That event lists as `kept` the keys whose new rows were refused (*parked*).
+//!
+//! A sink either *appends* rows, or sends *upserts* and deletes by key. The *version* increases with each write of the
+//! sink. The *origin* of an appended row is the partition and the offset from which it comes.
 
 mod sign_and_send;
 
@@ -47,7 +50,8 @@ fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -
     if is_template { fill_template(options, "path", "", name) } else { Ok(()) }
 }
 
-/// The URL itself is always allowed.
+/// The paths to which the sink writes, which its stored connection must allow. Without the option `path`, the list is
+/// empty, because the URL itself is always allowed.
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
     Ok(Vec::from_iter(sign_and_send::path_in(&spec.options)?.map(str::to_owned)))
 }

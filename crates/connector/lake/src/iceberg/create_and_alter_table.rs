@@ -2,6 +2,10 @@
 //!
 //! A missing table is created. An existing table gets the renamed, new and widened columns of the input, and the
 //! partitioning that the option `partition_by` asks for. No column is removed.
+//!
+//! The sink stores the id that each column has in its input in the table property `daybook.columns` (`ColumnIds`). A
+//! known id with a new name is a rename, whereas a new id is a new column. `check_owner` fails if the location belongs
+//! to another sink or cluster, or has rows of unknown origin.
 
 use arrow::datatypes::Schema;
 use daybook_connector_api::sink::{ColumnIds, TargetError, TargetSpec, check_owner};

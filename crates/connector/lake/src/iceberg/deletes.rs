@@ -4,6 +4,9 @@
 //! of the row, and readers omit that row.
 //!
 //! A data file has at most one delete file of the sink. A commit that deletes more of its rows replaces that file.
+//!
+//! `own_deletes` are the delete files that concern only one data file, and `shared_deletes` are those of other programs
+//! that can concern several. A `Change` lists the files that the next commit adds and removes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};

@@ -7,6 +7,9 @@
 //! belongs to consecutive snapshots, from the one that added it to the one that removed it. So it is enough to read the
 //! snapshots at the ends of each remaining part of the history. For example, if 1 to 3 expire and 4 to 9 remain, only 4
 //! and 9 are read.
+//!
+//! A *manifest* lists files of a snapshot. `is_own` and `owns` say whether a sink has written a snapshot or a file. A
+//! storage that `is_maintained_by_service` is Amazon S3 Tables, which removes unused files itself.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! A *load* writes all rows of the input again, and its commit removes the old files. If the new row of a key was
 //! refused, that key would disappear, whereas an ordinary refused update leaves the earlier row. So the sink copies
 //! these earlier rows to new files first.
+//!
+//! A row is *refused* if the table cannot store it, for example because of a NULL in a required column.
+//! `deletes::committed` returns the rows of a data file that are marked as deleted. `KeyIndex` is used here only to
+//! encode keys.
 
 use std::collections::HashSet;
 

@@ -74,6 +74,7 @@ impl KeyIndex {
         }
 
         let mut options = TablesOptions { cache: CACHE.clone(), ..TablesOptions::default() };
+        // A table has a name only if its sink has several.
         if spec.table.name.is_some() {
             options.memtable_bytes_max = SHARED_BUFFER_BYTES_MAX;
         }

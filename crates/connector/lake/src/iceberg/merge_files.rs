@@ -4,6 +4,10 @@
 //! the same task, so it cannot conflict with the sink's own deletes.
 //!
 //! Only files of similar size are merged, so a row is rewritten a few times in all, and not in every commit.
+//!
+//! Only the files that a sink has written are merged (`owns`). `own_deletes` are the files that mark rows of one data
+//! file as deleted, and are removed with it. The `KeyIndex` of a sink with upserts maps each key to its file and row
+//! number, so it must learn where each row moves.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

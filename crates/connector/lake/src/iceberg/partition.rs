@@ -2,6 +2,10 @@
 //!
 //! An option such as `day(created), bucket(16, id)` lists columns with transforms. Rows for which these give the same
 //! values form a partition. Each data file has the rows of one partition, so readers can skip the others.
+//!
+//! A *refused* row is one that the target cannot store. The sink sets it aside with the reason, and continues with
+//! other rows. `Refusals` has those reasons by the index of the row. *Stored* types are those that the values have in
+//! Parquet.
 
 use std::collections::BTreeMap;
 
@@ -64,6 +68,7 @@ pub(super) fn of_option(spec: &TargetSpec) -> Result<Vec<PartitionTerm>> {
                  or hour(c), with commas between several"
             ))
         })?;
+        // All tables of a sink share the option. A table that lacks the column omits this item.
         let Some(field) = find_column(spec, column)? else { continue };
 
         let field = stored.field_with_name(field.name()).map_err(TargetError::invalid)?;

@@ -109,7 +109,8 @@ pub(super) fn id_of(field: &Field) -> Option<i32> {
     field.metadata().get(PARQUET_FIELD_ID_META_KEY)?.parse().ok()
 }
 
-/// Refuses the rows that have NULL in a required column.
+/// Refuses the rows that have NULL in a required column. `refusals` collects the reasons by row, and the sink sets
+/// those rows aside. A delete needs only its key, so it is not checked.
 pub(super) fn refuse_nulls(rows: &RecordBatch, schema: &Schema, deletes: &[bool], refusals: &mut Refusals) {
     for name in schema.fields().iter().filter(|field| !field.is_nullable()).map(|field| field.name()) {
         let Some(column) = rows.column_by_name(name) else { continue };

@@ -19,7 +19,8 @@ use crate::Result;
 
 /// Limits the memory and the work of removing one file.
 const MANIFEST_ENTRIES_MAX: usize = 256;
-/// Of those that are less than half full, in each group.
+/// With more manifests than this that are less than half full, those are merged. They are counted for each *group*,
+/// which is the manifests with the same kind of content (data or deletes) and the same partition spec.
 const SMALL_MANIFESTS_MAX: usize = 8;
 
 #[derive(Default)]
@@ -38,6 +39,7 @@ struct ManifestWriter<'a> {
 }
 
 pub(super) fn write(table: &IcebergTable, mut change: Change) -> Result<Snapshot> {
+    // Also remove the delete files whose data file another program has removed.
     if change.keeps_rows {
         change.removed.extend(table.files.dangling_deletes().map(DataFile::id));
     }

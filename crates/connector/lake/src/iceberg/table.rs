@@ -6,6 +6,10 @@
 //! writer fails, even one that is already on its way.
 //!
 //! Other programs can change the table too. This file notices if they have rolled it back or removed all its rows.
+//!
+//! The *position* says how far the sink has written its input. A *writer* is one connection. A storage that
+//! `is_maintained_by_service` is Amazon S3 Tables, which removes unused files itself, and lets no client list or delete
+//! them.
 
 use std::io::Cursor;
 
@@ -112,6 +116,7 @@ impl IcebergTable {
         }
 
         let directory = self.data_directory(&earlier);
+        // The previous writer's files after its last committed number belong to no snapshot.
         let uncommitted = self.storage.list(&directory, &file_name(earlier.files))?;
         let urls = uncommitted.iter().map(|name| format!("{directory}/{name}"));
         self.storage.delete(urls)

@@ -2,6 +2,8 @@
 //! Transforms" in the Iceberg specification).
 //!
 //! Readers compute the same values to skip files. So any difference from the specification would hide rows.
+//!
+//! `Cells` is an Arrow column, downcast by its SQL type.
 
 use std::fmt;
 

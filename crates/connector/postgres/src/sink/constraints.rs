@@ -3,6 +3,9 @@
 //! The sink sends a row only when it changes in the input. If a trigger or a cascade changed a row in the target, that
 //! row would stay wrong. So a sink of upserts bypasses them with `session_replication_role = replica`, if its user may.
 //! Otherwise it refuses a table that has such actions.
+//!
+//! The *target* is the database to which the sink writes, and its *input* is the table or view that it copies. A sink
+//! of *upserts* keeps one row for each key, whereas other sinks only append. A *parked* row is set aside for a retry.
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,10 @@
 //!
 //! `selected` is the index of the table that is read. `refuse_changed` omits the rows whose values the table's types
 //! would round or truncate, because the table cannot have those.
+//!
+//! The *runtime* is the code that runs all kinds of sinks. `scan` returns the next page of stored rows, `expected` says
+//! how rows of the input would be stored, and `ids` finds the stored rows that have the keys of a batch. An *id* is the
+//! text of a row's key.
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -23,7 +23,8 @@ const MESSAGE_BYTES: usize = 64 << 10;
 /// Daybook holds these as texts, but their binary form is another.
 const TYPES_WITHOUT_BINARY: [&str; 4] = ["\"char\"", "int2vector", "oidvector", "pg_node_tree"];
 
-/// The messages that contain the rows.
+/// The messages that contain the rows, or `None` if `COPY` cannot write this batch. `fits` says whether the column
+/// stores a value unchanged.
 pub(super) fn encode(table: &PreparedTable, batch: &SinkBatch) -> Option<Vec<Bytes>> {
     let columns = Vec::from_iter(table.written_columns());
     let is_possible = table.definition.accepts_copy && columns.iter().all(|column| has_binary_form(column));
@@ -98,6 +99,8 @@ fn only_adds_rows(table: &PreparedTable, batch: &SinkBatch) -> bool {
     }
 }
 
+/// Whether the binary form of Daybook's value is also that of the target's column. An enum takes its label as text. A
+/// column `is_converted` if PostgreSQL must cast the value to another type.
 fn has_binary_form(column: &Column) -> bool {
     let is_label = column.own_type.is_string() && column.stored.column_type.is_enum();
     is_label || !column.is_converted() && !TYPES_WITHOUT_BINARY.contains(&column.type_name().trim_end_matches("[]"))

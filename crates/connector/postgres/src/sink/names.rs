@@ -25,6 +25,8 @@ pub(super) struct TableName {
     pub table: String,
 }
 
+/// For one table of a sink with several: replaces the option `schema` by the option `table`, with that table's full
+/// name.
 pub(super) fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -> Result<(), TargetError> {
     if options.get("table").is_some() {
         return Err(TargetError::invalid(

@@ -28,6 +28,7 @@ pub(super) async fn prepare(connection: &Connection, name: &TableName, spec: &Ta
     let lacks_positions: bool = field(&found, 1)?;
     let user: String = field(&found, 2)?;
 
+    // Only a sink with several tables creates schemas. In a sink with one, the table has no `name`.
     if lacks_schema && spec.table.name.is_none() {
         return Err(TargetError::Invalid(format!(
             "the schema {schema} does not exist in PostgreSQL; create it, or correct the option table"
@@ -103,8 +104,9 @@ async fn claim_table(connection: &Connection, table: &PreparedTable, epoch: Epoc
     if highest > epoch { Err(TargetError::Fenced(highest)) } else { field(&stored, 1) }
 }
 
-/// Fails unless the tables are defined as they were at the start, and have this epoch and these positions, which are indexed
-/// by the numbers of the tables. `locking` ends the query.
+/// Fails unless the tables have this epoch and the positions in `texts`, which is indexed by the numbers of the tables.
+/// They must also have the same *shape* as at the start: a text that changes if a table is dropped or truncated, or
+/// gets other columns, unique indexes, rules or triggers. `locking` is the clause that ends the query.
 pub(super) async fn check(
     connection: &Connection,
     tables: &[&PreparedTable],

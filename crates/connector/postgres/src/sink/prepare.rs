@@ -6,6 +6,10 @@
 //!
 //! A table is *provisional* if its old rows have prevented a part of its migration. The migration runs again after the
 //! sink has sent all rows anew. `enforcement` says whether the sink bypasses triggers and foreign keys.
+//!
+//! A `TargetSpec` describes one table that the sink writes, and a `Definition` is what PostgreSQL's catalog has for it.
+//! A *migration* alters an existing table to fit the columns of the input. `positions` is the table in which the target
+//! stores the owner of each table, and how far it is written.
 
 use std::collections::BTreeMap;
 
@@ -118,6 +122,7 @@ fn refuse_overlap(tables: &[PreparedTable]) -> Result<(), TargetError> {
     Ok(())
 }
 
+/// Notes for each table to which tables of the sink its foreign keys refer. `tree` has a table with its partitions.
 fn find_parents(tables: &mut [PreparedTable]) {
     let mut numbers = BTreeMap::new();
     for table in tables.iter() {

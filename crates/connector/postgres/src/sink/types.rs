@@ -3,6 +3,9 @@
 //! A column of a captured table gets the type that it has in its own database, such as an enum, if the target has that
 //! type too. Otherwise it gets the type of its values in Daybook. A type name from another system could contain SQL, so
 //! only names that the target itself has printed leave this file.
+//!
+//! A *captured* table is one that a source copies into Daybook from another database, the *upstream*. A `TargetSpec`
+//! describes one table that the sink writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,10 @@
 //! A batch of new rows uses `COPY` if it can. Otherwise this refuses the rows whose values the table would change, and
 //! then runs the deletes and the upserts. A row that a foreign key or a unique index rejects is *delayed*: it waits in
 //! a temporary table, and is written later together with the rows that it depends on.
+//!
+//! A *refused* row is returned with its reason, and the sink sets it aside for a retry. For example, `refuse_changed`
+//! refuses a value that the column would round or truncate. `TextRows` holds rows as the text parameters of a
+//! statement. With `Method::Append`, the sink only inserts, and never delays a row.
 
 use bytes::Bytes;
 use daybook_connector_api::sink::{RefusedRow, SinkBatch, TargetError};
@@ -127,6 +131,7 @@ impl LockedTableWriter<'_> {
             let can_delay = self.table.method != Method::Append;
             rows.write(self.connection, &statement(self.table), can_delay).await?;
         }
+        // Delays the rows that have been neither written nor refused.
         self.delayed.add(self.connection, self.table, rows, batch).await
     }
 

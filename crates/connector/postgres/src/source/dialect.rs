@@ -16,6 +16,7 @@ pub(crate) static DIALECT: Dialect = Dialect {
     decode_bytes: |text| decoded_hex(text).unwrap_or_else(|| text.to_vec()),
 };
 
+/// For each field of `source`: its type in Kafka Connect, its name, and whether it is optional.
 const SOURCE: [(&str, &str, bool); 14] = [
     ("string", "version", false),
     ("string", "connector", false),
@@ -41,7 +42,7 @@ pub(crate) struct ChangePosition {
     pub lsn: u64,
     /// Microseconds since 1970.
     pub committed_us: i64,
-    /// `None` for a copied row.
+    /// `None` for a row that was read by a copy of the table, and not from the change stream.
     pub transaction: Option<TransactionPosition>,
 }
 

@@ -18,6 +18,8 @@ const OPTIONS: &[&str] = &[
     "wal_retained_warning_bytes",
 ];
 
+/// `address` is the option that says where the database is, with an example. `upstream_objects` names what the source
+/// creates in that database.
 pub const KIND: UpstreamKind = UpstreamKind {
     source: SourceKind {
         names: &["postgres", "postgresql"],

@@ -3,6 +3,10 @@
 //! A user of `FOR ALL TABLES` assumes that the copy is complete. But the source can have to skip a table of an
 //! extension, a column without a grant, or the updates of a table without a replica identity. Each such *omission* gets
 //! a reason and a remedy, which the status of the source shows.
+//!
+//! `all` has the tables of the database with the grants of the source's user. An *outbox* is a table whose rows become
+//! events, and is not checked here. `wants_only_inserts` says that the options skip updates and deletes anyway. A
+//! column is *withheld* if the source masks or omits it.
 
 use std::collections::BTreeMap;
 
@@ -97,6 +101,7 @@ fn missing_columns(source: &DatabaseSource, table: &CatalogTable, user: &str) ->
         let remedy = "Add a column, or add the table to the option exclude_tables.".to_owned();
         return vec![omission(source, name, OmittedPart::Table, reason, remedy)];
     }
+    // If the user has listed the columns, the others are missing on purpose.
     if source.selection(name).is_some_and(|selection| !selection.columns.is_empty()) {
         return Vec::new();
     }

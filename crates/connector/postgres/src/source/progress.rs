@@ -3,6 +3,11 @@
 //! It has the position in the WAL, and for each table its known columns and how far its copy has come. It is stored as
 //! JSON, atomically with each group of records (a *step*). A step repeats only the tables that have changed, but all
 //! other fields, so these must be small.
+//!
+//! A table has a `Phase`: its rows are being copied to its topic, the source only follows its changes, it is being
+//! compared with its topic by a second copy, or it is stopped. A *check* is the source's regular reading of
+//! PostgreSQL's catalog. A *fingerprint* is a hash by which a change is noticed. A *withheld* column is masked or
+//! omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +37,7 @@ pub(crate) struct PostgresProgress {
     pub has_slot: bool,
     /// All transactions committed before this upstream WAL position are captured.
     pub lsn: u64,
+    /// Identifies the database, its timeline and the slot, so that the source notices a failover or a restore.
     #[serde(default)]
     pub history: History,
     /// Keyed by oid, so that a table that is dropped and recreated counts as a new table.

@@ -3,6 +3,11 @@
 //! With that setting, an update or a delete logs the whole old row, which a table without a key needs. It takes an
 //! exclusive lock once and causes more WAL permanently, so it is not the default. A table that is locked is tried again
 //! at a later check.
+//!
+//! With the mode `Keep`, nothing is altered, and with `Full`, all captured tables are. Otherwise only the tables that
+//! need it are: those without a usable identity or key, unless the source skips updates and deletes, and those whose
+//! row filter the publication accepts only with whole old rows. `leaves` are the partitions of a table, and `children`
+//! inherit from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -41,7 +41,8 @@ impl Slot {
         retained.into_iter().chain(invalidated).chain(outdated).collect()
     }
 
-    /// Without the option `failover`, an administrator of the database may decide it.
+    /// Whether the slot's `failover` differs from the option of the source. If the source does not have that option,
+    /// the slot is left as the administrator of the database has set it.
     fn lacks_options(&self, source: &DatabaseSource) -> bool {
         source.options().contains("failover") && self.failover.is_some_and(|failover| failover != source.failover)
     }

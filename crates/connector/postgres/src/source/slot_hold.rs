@@ -6,6 +6,9 @@
 //! WAL and where our log ends. It confirms that position when a copy of our log has reached that end.
 //!
 //! A standby can be away for days, and the database must not run out of space. Beyond a limit, the source confirms anyway.
+//!
+//! A *standby* is a member of our cluster in a second region, and the *bucket* is the object storage to which our log
+//! is uploaded. An *outbox* is a table whose rows become events, and which the application may empty at once.
 
 use std::collections::VecDeque;
 

@@ -15,7 +15,8 @@ use crate::source::numeric_and_array_types::Extent;
 use crate::source::progress::PostgresProgress;
 use crate::source::value_to_json::Types;
 
-/// Builds the table from its catalog definition.
+/// Builds the table from its catalog definition. `known` is the definition that the source has stored at its last
+/// check, which also has the field names of the key and the values of added columns in older rows.
 pub(crate) fn of_catalog(
     source: &DatabaseSource,
     types: &Types,

@@ -3,6 +3,10 @@
 //! A run opens the writer for the log, and feeds it from a [`Capture`], which reads the database. The other methods
 //! check a definition, describe the tables, update the status of a source that is not running, and clean up after
 //! `DROP SOURCE`.
+//!
+//! *Upstream* means the database that the source reads. The *progress* is the stored state from which a source
+//! continues. `examine` checks that the source can work, and creates nothing. `observe` renews the status without
+//! reading changes. `classified` marks an error whose text can quote a row, so that it stays out of the server's log.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -100,6 +104,7 @@ impl Upstream for PostgresUpstream {
     }
 }
 
+/// Tells the source about the sinks of this cluster, so that it does not capture the tables that they have created.
 fn with_sinks(mut source: DatabaseSource, context: &SourceContext) -> DatabaseSource {
     source.own_sinks = own_sinks(context);
     source

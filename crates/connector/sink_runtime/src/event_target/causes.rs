@@ -6,6 +6,9 @@
 //!
 //! After an erasure, the view of the sink keeps its old rows until it has been built again. The erasure removes only
 //! the events that exist when it begins, so the sink must not append the remaining old rows of an erased cause.
+//!
+//! The *view of the sink* computes the rows of its query. A *stream* has the events of one entity, and is stored in the
+//! topic of its *category*, which is `order` for `order-17`.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! ClickHouse cannot rename a column of the sorting key. So the sink continues to write it under its former name, and
 //! the new name becomes an `ALIAS` column, which readers can use.
+//!
+//! Each column of the input has an id that stays the same through renames. `ColumnIds` has the name under which the
+//! sink has written each id, and `spec` describes the input as it is now.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

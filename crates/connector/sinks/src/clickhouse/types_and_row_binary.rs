@@ -1,6 +1,9 @@
 //! Chooses the ClickHouse type for each column of a sink, and encodes values in `RowBinary`, the format of its inserts.
 //!
 //! The server does not validate this format, so every value that it would change is refused here.
+//!
+//! `Cells` is an Arrow column, downcast by its SQL type. A refused value is an error with the reason, for which the
+//! sink sets that row aside.
 
 use std::ops::Range;
 

@@ -49,6 +49,8 @@ impl Index {
         let mut answer = client.get(&path).await?;
         let is_missing = answer.status == 404;
         let has_rows = async { Ok(!is_missing && index.has_rows(client).await?) };
+        // `owner` is the sink that has stored a position for this index. `check_owner` fails if the location belongs to
+        // another sink or cluster, or has rows of unknown origin.
         check_owner(spec, &format!("the index {name}"), owner, has_rows).await?;
         if is_missing {
             create(client, name, &json!({})).await?;
@@ -61,6 +63,8 @@ impl Index {
                 "{name} is an alias or a data stream; name an index, or use mode = 'append'"
             )));
         }
+        // For JSON columns whose structure the query determines, the parts get fields too, so that they can be
+        // searched.
         let mut nested = nested_fields::searchable(&spec.json_shapes);
         for existing in indexes.values() {
             properties = unmapped(properties, &existing["mappings"])?;

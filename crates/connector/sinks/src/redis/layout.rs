@@ -3,6 +3,10 @@
 //! An upsert sets or deletes one key, which is the option `prefix` followed by the key of the row. Its value is a JSON
 //! object or a hash. An append adds an entry to a stream. This file also reads keys back in a form that can be compared
 //! with the input, for `VERIFY SINK` and for repairs.
+//!
+//! A row that cannot be converted is *refused*: the sink sets it aside with the reason. `BatchRefusals::admits` also
+//! refuses a later append with the same key, so that it cannot overtake that row. A *state key* stores the sink's
+//! position in Redis.
 
 use std::collections::BTreeMap;
 use std::fmt;

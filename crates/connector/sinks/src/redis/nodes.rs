@@ -20,6 +20,7 @@ use tokio::task::AbortHandle;
 
 use super::slots::{SLOTS, Slot};
 
+/// The sink's Lua script, which each node loads. It answers `FENCED` if a newer connection of the sink has taken over.
 const SCRIPT: &str = include_str!("sink.lua");
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -28,7 +28,8 @@ pub(super) async fn register(nodes: &Nodes, spec: &TargetSpec, layout: &Layout) 
 }
 
 /// Returns the fields of other sinks that overlap this sink's keys. Fails unless this sink may take over all of them.
-/// An equal name is not checked here, because the key with the sink's position already names its owner.
+/// An equal name is not checked here, because the key with the sink's position already names its owner. `check_owner`
+/// allows a takeover if the sink has the option `overwrite`, and the other sink does not run.
 pub(super) async fn check_overlaps(
     nodes: &Nodes,
     spec: &TargetSpec,

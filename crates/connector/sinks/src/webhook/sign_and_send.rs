@@ -134,7 +134,8 @@ impl Endpoint {
         self.deliver(message, false).await?.check_available()
     }
 
-    /// Returns the reason if the row must be parked.
+    /// Returns the reason if the row must be parked. `is_parked` says that this row, or an earlier one with its key, is
+    /// parked already, so its failure is no sign of an outage.
     pub async fn deliver_row(&self, message: &Message, is_parked: bool) -> Result<Option<String>, TargetError> {
         let mut answer = self.deliver(message, is_parked).await?;
         if matches!(answer, Answer::Unanswered(_)) && !is_parked {

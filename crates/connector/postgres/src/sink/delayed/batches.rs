@@ -7,6 +7,9 @@
 //!
 //! The *ordinal* of a delayed row is its number in the order of arrival. `copies` is how many such rows the table must
 //! have, which is 0 for a delete.
+//!
+//! A *multiset* is a table without a key, which can have equal rows. `generation`, `lsn` and `version` say from where
+//! in the sink's input a batch is, and are only passed back with the row.
 
 use std::error::Error;
 use std::fs::{File, create_dir_all};

@@ -6,6 +6,10 @@
 //! it to the last change of each key, and write a range of ordinals to the real tables.
 //!
 //! Two *spellings* of a key are texts that PostgreSQL takes as equal, such as 1.0 and 1.00.
+//!
+//! For example, two rows that exchange their values of a unique column can only be written together (`exchanges`).
+//! `Combined` joins changes of several tables into one statement, at whose end PostgreSQL checks the foreign keys. A
+//! foreign key `is_incoming` if it refers to this table. A *multiset* is a table without a key.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -3,6 +3,9 @@
 //!
 //! The source has one buffer for the open transaction, and one for complete transactions. Each counts its bytes, so
 //! that the source knows when it has enough for one entry of the log.
+//!
+//! A *record* is a change of a row, for the table's topic. An *event* comes from an *outbox*, through which the
+//! application publishes to the event store.
 
 use bytes::Bytes;
 use daybook_database::{OutboxEvent, Record};

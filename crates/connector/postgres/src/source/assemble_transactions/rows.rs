@@ -3,6 +3,9 @@
 //!
 //! While a table is being copied, the source also needs the *piece* of a changed row: the range of keys that was copied
 //! with one snapshot. That snapshot decides whether the copy already includes the change.
+//!
+//! `table` has the columns as the stream has described them, and `of_catalog` as the catalog has them now. A column's
+//! `number` is its `attnum`, or 0 if that is not known.
 
 use daybook_database::{Column, CopyPosition, TableEncoding, Value};
 use pg_walstream::{ColumnData, TupleData};
