@@ -3,6 +3,9 @@
 //!
 //! The log is copied to other members and to backups. These commands therefore contain no passwords or tokens, only
 //! values that are derived from them, and `Debug` hides those too.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::fmt;
 
@@ -52,8 +55,9 @@ pub struct PutUser {
     pub verifiers: Vec<(ScramMechanism, Option<ScramVerifier>)>,
 }
 
-/// Deletes a user with its tokens, memberships and grants, and the rules that allow it something. Rules that deny are kept,
-/// because a certificate or a JWT can still have the name. The user must not own a definition.
+/// Deletes a user with its tokens, memberships and grants, and the access rules that allow it something. Rules that
+/// deny are kept, because a certificate or a JWT can still have the name. The user must not own a *definition*, which
+/// is a table, a view or another SQL object.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct DeleteUser {
     pub name: String,

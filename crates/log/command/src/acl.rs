@@ -3,6 +3,9 @@
 //! these rules.
 //!
 //! The codes are those of Kafka's protocol, and are also disk format. Codes from 100 are Daybook's own.
+//!
+//! A `Category` is the event streams whose names have the same text before the first hyphen. A `Subject` belongs to the
+//! schema registry.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -4,6 +4,9 @@
 //! members, so the locks are stored in the log. A session that has locks is a *holder*. Its member can fail, so it must
 //! renew its locks regularly with `HoldAdvisoryLocks`. Each of its commits begins with `CheckAdvisoryLocks`, so a
 //! session that has lost its locks cannot write.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

@@ -3,6 +3,9 @@
 //! Rewriting files takes too long for apply. So the leader proposes only an offset, with `CompactedTo`. From that entry
 //! on, readers must expect that superseded records below the offset are gone, and each member removes them from its own
 //! files in the background.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::ops::Range;
 

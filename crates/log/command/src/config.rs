@@ -1,6 +1,9 @@
 //! The command behind Kafka's requests that alter the configs of brokers, subscriptions to client metrics, and client
 //! quotas. Each of these is a *resource* with a kind and a name. The configs of topics are in `topic.rs`, and those of
 //! groups in `share.rs`.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::fmt;
 

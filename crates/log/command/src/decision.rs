@@ -6,6 +6,10 @@
 //! carries them out in order. `spread.rs` has the commands for these steps.
 //!
 //! The tags are part of the disk format: never change or reuse one.
+//!
+//! The *main shard* is the replicated log that all members have, and a *data shard* is a further Raft group on some of
+//! them. An operator can *abandon* a data shard that is lost, whose partitions then continue elsewhere without their
+//! records.
 
 use daybook_types::codec::Codec;
 use daybook_types::{

@@ -4,6 +4,9 @@
 //! rows, the macro generates the enums `Command` and `Outcome`, the encoding of `Command`, and the link from each
 //! command to its answer. A caller that proposes a command thus gets an answer of the right type, and no list must be
 //! kept in step by hand.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use crate::{Command, Outcome};
 

@@ -3,6 +3,9 @@
 //! A *definition* is any object that a `CREATE` statement makes, such as a table, a view, a source or a sink. The log
 //! stores it as the text of that statement, with the names of the definitions that it uses. Only the SQL engine
 //! interprets the text. Apply checks only the names and the dependencies, and stores owners, grants and properties.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::fmt;
 

@@ -2,6 +2,9 @@
 //!
 //! It only stores the *erasure*: the rules that select the records, with hashes in place of their keys. Reads obey
 //! these rules from this entry on, and each member then removes the bytes from its files in the background.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_record::erasure_rule::Erasure;
 use daybook_types::codec::{Codec, DecodeError, Reader, Writer};

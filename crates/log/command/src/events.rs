@@ -3,6 +3,9 @@
 //! `AppendEvents` appends events to streams if each stream is at the version that the client expects, and if no event
 //! matches the client's condition on types and tags. Apply makes these checks, so concurrent writers need no lock.
 //! `IndexRecords` adds records to the index of streams that were written before their topic became an event topic.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::fmt;
 

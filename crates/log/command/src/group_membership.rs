@@ -3,6 +3,9 @@
 //! The group coordinator runs on the leader. It stores the members and their assignments in the log, so that the next
 //! leader can continue the group after a failover. Only the coordinator interprets these bytes
 //! (`docs/formats/groups.md`).
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::GroupId;

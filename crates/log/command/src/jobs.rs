@@ -1,8 +1,13 @@
-//! The commands with which the leader of shard 0 supervises the data shards.
+//! The commands with which the leader of shard 0 supervises the data shards. *Shard 0* is the log that all members
+//! have. A *data shard* is a further Raft group with the records of some partitions, and a *replica* is its copy on one
+//! member.
 //!
 //! Moving a replica to another member, or removing a member, can take hours or never finish. Each is therefore a *job*
 //! with a deadline. The leader extends the deadline while the job makes progress, and otherwise stops the job. It also
 //! records which data shards are down, because apply must not give them new partitions and cannot observe that itself.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::ShardId;
 use daybook_types::codec::Codec;

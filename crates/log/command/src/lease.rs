@@ -3,6 +3,12 @@
 //! Such work must run on one member at a time, which need not be the leader. So each definition has a sequence of
 //! numbered *leases*. A member takes the next one when the current one is no longer renewed. Each proposal of the
 //! holder begins with `CheckLease`, so a member that was replaced cannot write, even if it does not know that yet.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
+//!
+//! A *sink* writes to another system, a *changelog* writes the changes of a view to a topic, and a *watermark* says up
+//! to which event time a table is complete. Each belongs to a *definition*, the stored result of a `CREATE` statement.
 
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, NodeId};

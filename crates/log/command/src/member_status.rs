@@ -2,6 +2,9 @@
 //!
 //! A shard publishes these values in its status. The membership service and `daybook cluster status` read them. They
 //! are in this crate, so that those readers do not depend on consensus.
+//!
+//! A *shard* is one Raft group with its log. A *node* is a server. As a *member*, it is identified together with its
+//! *incarnation*, a number that changes when it starts again without its data.
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! The copies are *mirrored topics*. They keep the offsets of the original, so that consumers can move here with their
 //! committed offsets. Only their source may write to them. `AdvanceMirror` stores the next records together with the
 //! progress of the source, and `ReleaseTopics` makes the topics writable when the migration ends.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Shared};
@@ -34,7 +37,8 @@ pub struct AdvanceMirror {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct MirrorAppend {
     pub partition: PartitionId,
-    /// Where the partition begins, if it still ends at 0.
+    /// The first offset of a new partition, because the original may have deleted its oldest records. It is used only
+    /// while the end of the partition is still 0.
     pub start: Offset,
     pub end: Offset,
     /// Whole batches with their offsets, in order, and without producer ids.

@@ -3,6 +3,9 @@
 //! A committed offset says where a group continues to read a partition. Kafka stores it as a record in
 //! `__consumer_offsets`. Here it is state that these commands change directly. Offsets that are committed in a
 //! transaction are in `transaction.rs`.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::Codec;
 use daybook_types::{GroupId, Offset, PartitionId, TimestampMs};

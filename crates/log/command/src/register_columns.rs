@@ -3,6 +3,9 @@
 //! After a migration in the upstream database, the topic has records with the old columns and with the new ones. Each
 //! set of columns is a numbered *schema version*, which the records name in a header. Apply gives each column an id
 //! that stays the same through renames, so readers can find it in records of any version.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::Codec;
 use daybook_types::{TopicId, UpstreamColumn, UpstreamColumns};
@@ -19,7 +22,8 @@ pub struct RegisterColumns {
     pub source: String,
     pub topic: TopicId,
     pub columns: UpstreamColumns,
-    /// Whether the columns come from the catalog of the database.
+    /// Whether the columns were just read from the catalog of the database. Otherwise they are those of a captured
+    /// change, which can be older.
     pub is_current: bool,
 }
 

@@ -3,6 +3,9 @@
 //! The log stores commands and not their results. If a new release decided a command differently, a replay or a member
 //! with another release would compute another state. A changed rule therefore applies only after this command has
 //! raised the version, which is done when all members support it.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::RulesVersion;
 use daybook_types::codec::Codec;

@@ -2,6 +2,9 @@
 //!
 //! The counter is state of the log, so sessions on different members never get the same value. One command can reserve
 //! many values at once.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::Codec;
 use serde::{Deserialize, Serialize};
@@ -18,7 +21,8 @@ pub struct SequenceValue {
     pub is_called: bool,
 }
 
-/// Takes the next values of a counter. Only the SQL engine knows its options, so the command has them.
+/// Takes the next values of a counter. Only the SQL engine knows its options, so the command has them. `definition`
+/// identifies the table, also after a rename.
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct ReserveValues {
     pub definition: DefinitionId,

@@ -4,6 +4,9 @@
 //! committed offset cannot describe that. So for each group and partition, called a *share-partition*, the log stores a
 //! start offset and the state of the later records. A record that cannot be delivered can be written to a dead-letter
 //! topic in the same command.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{GroupId, Lsn, Offset, PartitionId};
@@ -29,7 +32,8 @@ pub struct PutSharePartition {
 #[derive(Clone, Debug, PartialEq, Eq, Codec)]
 pub struct WriteDeadLetters {
     pub put: PutSharePartition,
-    /// The records were read after this entry was applied. After a later erasure in their topic, the command is refused.
+    /// The records were read after this entry was applied. The command is refused after a later *erasure* in their
+    /// topic, which removes the data of a person, because the dead letters could bring that data back.
     pub read_at: Lsn,
     pub letters: AppendBatch,
 }

@@ -1,9 +1,12 @@
 //! The command with which a sink stores its state in the log, so that it can continue after a restart or on another
-//! member.
+//! member. A *sink* writes the rows of a view, table or topic to a *target*, usually another system.
 //!
 //! That state is its progress, its last report, and its *parked rows*, which are the rows that the target has refused.
 //! Each run of a sink first claims a higher *epoch*. Apply refuses the progress of an older epoch, so a run that was
 //! replaced cannot overwrite it. A sink into a topic of this cluster writes its records with the same command.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Each};
@@ -59,8 +62,9 @@ pub enum SinkChange {
     /// of a join or a window thus gets the same batches after a failover. The answer is the LSN of the entry.
     #[codec(tag = 8)]
     Mark { epoch: u32 },
-    /// The output of a sink that appends events, with its position. The sink has omitted the events whose
-    /// causes were erased up to `read_at`. If a later erasure concerns the topic of the events, the change is refused.
+    /// The output of a sink that appends events, with its position. The sink has omitted the events whose causes were
+    /// erased up to `read_at`. If a later erasure concerns the topic of the events, the change is refused. The *cause*
+    /// of an event is the input record that has led to it, and an *erasure* removes the data of a person.
     #[codec(tag = 9)]
     AppendEvents { epoch: u32, position: Bytes, read_at: Lsn, events: AppendEvents },
 }

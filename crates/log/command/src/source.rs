@@ -3,6 +3,9 @@
 //! If the records and the position in the database were stored separately, a crash between the two would lose or repeat
 //! changes. So one command, a *step*, has both. Steps are numbered, and apply accepts only the next one. A source that
 //! was replaced, or that repeats a step, therefore writes nothing twice.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Each, Framed};

@@ -8,6 +8,8 @@
 //! 2. [`OrderBatches`] brings its header to the main shard, which assigns offsets or refuses it. The result is a
 //!    *decision*, such as "append the oldest staged batch at offset 100".
 //! 3. [`PlaceDecisions`] carries out that decision in the data shard, after which consumers can read the batch.
+//!
+//! A *data shard* is a further Raft group, which only some members have. It cannot refuse a decision.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Rest};

@@ -6,6 +6,9 @@
 //! A *checkpoint* stores the state as of one entry, so that a restart need not apply the whole log. Records go to the
 //! files of their partitions, and all other state goes to the *index store*, an embedded key-value store. Until then,
 //! the new batches of a partition are in memory, in its *tail*.
+//!
+//! A *shard* is one Raft group with its log. A *data shard* stores only records, and follows the numbered *decisions*
+//! of the main shard about their offsets.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

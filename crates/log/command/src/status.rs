@@ -2,6 +2,9 @@
 //!
 //! The shard's main task sends this value through a watch channel. Services start and stop by it, protocols use it to
 //! find the leader, and the health checks report it.
+//!
+//! A *shard* is one Raft group with its log. A *checkpoint* stores its state as of one entry, and a *snapshot* is the
+//! copy of a checkpoint to a member that is too far behind.
 
 use std::sync::Arc;
 

@@ -1,8 +1,12 @@
 //! The command that changes a *subject* of the schema registry: a named list of schema versions, such as
 //! `orders-value`.
 //!
-//! Parsing a schema and checking its compatibility take too long for apply, so the proposer does both. Apply only
-//! verifies that what the proposer has read is still current.
+//! Parsing a schema and checking its compatibility take too long for apply, so the member that proposes the command
+//! does both. Apply only verifies that the registry state that it has read, `read_at`, is still current for the
+//! subject.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::fmt;
 use std::sync::Arc;

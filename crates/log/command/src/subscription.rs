@@ -3,6 +3,9 @@
 //! As in KurrentDB, the server remembers the position of such a subscription, and divides its events among competing
 //! consumers. The log stores its settings and its progress under its name, so that they survive a restart or a
 //! failover. Only the service that runs the subscriptions interprets these bytes.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, Rest};

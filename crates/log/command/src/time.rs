@@ -3,6 +3,9 @@
 //! A view must give the same result on every member and in every replay, so it cannot read a system clock. Its `now()`
 //! is the *clock of the log*: the time of the last entry that wrote records, or of the last `Tick`. The *watermark* of
 //! a table, which says up to which event time its records are complete, also advances only by a command.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use std::ops::Range;
 
@@ -18,7 +21,8 @@ pub struct Tick;
 
 /// Says that the system clock was at `system_time` when this entry was proposed, which is later than the entry's time.
 ///
-/// The proposer adds it as the last command while it does not trust that clock. It delays expiry.
+/// The leader adds it as the last command while its system clock has jumped ahead and it does not accept that time yet.
+/// The entry may then be newer than its time says, so its data must expire later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Codec)]
 pub struct ClockAhead {
     pub system_time: TimestampMs,
@@ -43,7 +47,8 @@ pub struct AdvanceWatermark {
     pub id: WatermarkId,
     /// Microseconds since 1970. Apply limits it to the time of the entry.
     pub time_us: i64,
-    /// No late record became visible in these entries.
+    /// The entries in which the proposer has found no late record. Apply uses this to recognize the earlier watermarks
+    /// that have excluded no record.
     pub timely: Range<Lsn>,
 }
 

@@ -1,6 +1,13 @@
 //! The commands that create and delete topics, change their configs and add partitions, with the reasons for which
 //! apply refuses them. The protocols validate names and config values first. Apply checks what depends on the current
 //! state, such as whether the name is taken.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
+//!
+//! A *spread* topic has its records in *data shards*, which are further Raft groups on some of the members. An *event
+//! topic* stores the streams of the event store. A *captured* topic is written by a source, which copies another
+//! system.
 
 use daybook_types::codec::Codec;
 use daybook_types::{TopicId, TopicName};

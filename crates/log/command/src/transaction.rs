@@ -5,6 +5,9 @@
 //!
 //! Without KIP-890, all transactions of a producer have the same identity. So that a delayed request cannot act on a later
 //! transaction, a command can carry `seen`: an entry that was applied before the client sent the request.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use bytes::Bytes;
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Rest, Writer};

@@ -2,6 +2,9 @@
 //!
 //! It only advances the start offset, so the records disappear for readers at the same LSN on every member. The next
 //! checkpoint deletes the segment files that are entirely below the start.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::{Codec, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId};

@@ -1,5 +1,5 @@
 //! The command that commits a SQL transaction: its records, topics and definitions become visible at one LSN, or not at
-//! all.
+//! all. A *definition* is a stored `CREATE` statement, such as that of a table or a view.
 //!
 //! Transactions take no locks while they run. Instead, the command has *conditions*, such as "no record after offset 40
 //! has one of the keys that I write". Apply refuses the commit if a concurrent writer has violated one. The records of
@@ -9,6 +9,9 @@
 //! sends their hashes for the records that arrive meanwhile. A *reservation* gives one transaction its topics for a
 //! short time, so that it can succeed against frequent writers. A *derivation* notes from which topics the written data
 //! comes, so that an erasure can follow it.
+//!
+//! A *command* is a request in an entry of the replicated log. Every member executes it when the entry is committed,
+//! which is called *apply*, and can then still refuse it.
 
 use daybook_types::codec::{Codec, Each, ToEnd};
 use daybook_types::{Lsn, Offset, TopicId};
@@ -47,7 +50,8 @@ pub struct CommitWrites {
     pub derivations: Vec<NoteDerivation>,
     pub locks: Vec<LockedRows>,
     pub reservation: Option<ReserveTopics>,
-    /// For each table with a watermark, the earliest event time of its new rows in microseconds. It must not be late.
+    /// For each table with a *watermark*, the time before which it accepts no more rows: the earliest event time of its
+    /// new rows in microseconds. The command is refused if that is before the watermark.
     pub event_times: Vec<(WatermarkId, i64)>,
     /// The topics in which the transaction has already written all its records, with earlier commands and before
     /// `checked_to`. A later record of a Kafka producer follows them and replaces them anyway, so in these topics only

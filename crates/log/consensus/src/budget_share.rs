@@ -3,6 +3,9 @@
 //! A member can hold up to 64 replicas, and each runs the same code as shard 0. If each had the full limits, memory
 //! would grow with their number. So they share one set: with 8 replicas, a cache of 16 MiB becomes 2 MiB for each. The
 //! node updates the number when replicas come and go.
+//!
+//! *Shard 0* is the Raft group of all members. A *data shard* is a further group that stores some of the partitions,
+//! and a *replica* is its copy on one member.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,6 +3,8 @@
 //! Other parts of the node set and clear the reasons. A member with any reason is *unfit*: it hands its leadership
 //! over, and lets the others campaign first. This is only a preference. If no other member can win an election, for
 //! example because their logs are shorter, an unfit one leads.
+//!
+//! A *probe* is a message with which a member asks another for its last entry and its fitness.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

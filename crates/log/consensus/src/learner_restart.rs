@@ -22,7 +22,8 @@ impl<M: ApplyTarget> Consensus<M> {
 
     /// Marks the entries as committed that this learner had applied. Does not wait until they are applied again.
     pub(crate) async fn restore_commit(self: Arc<Self>) {
-        // Usually a leader makes this unnecessary. Meanwhile, the member also registers its shards with their gates.
+        // Wait first, because usually a leader makes this unnecessary. Meanwhile, the member also registers its shards
+        // with their *gates*, which keep each shard from applying entries that do not fit the state of the others.
         tokio::time::sleep(self.options().election_timeout).await;
 
         let applied = self.log.witness.get().unwrap_or_default().applied;
@@ -36,6 +37,8 @@ impl<M: ApplyTarget> Consensus<M> {
         // An entry that cannot be read is left to the repair of the log.
         let committed = Some(log_id(term, lsn));
         if self.log.id_at(lsn).is_ok_and(|stored| stored == committed) {
+            // The member gives openraft an empty append in the name of its last leader, which only advances the commit
+            // index.
             let request =
                 AppendEntriesRequest { vote, prev_log_id: committed, entries: Vec::new(), leader_commit: committed };
             if self.raft.append_entries(request).await.is_ok_and(|appended| appended.is_ok()) {

@@ -37,9 +37,11 @@ pub struct ClusterOptions {
     /// The WAL may lack entries that this member acknowledged, as after a power failure with `wal.sync=os`. Until the
     /// member has caught up, it votes only for the longest log. Pass it at every start until `caught_up` was reported.
     pub may_have_lost_writes: bool,
-    /// Set for a data shard, to whose entries shard 0 refers. No member may be elected that lacks those entries.
+    /// Set for a *data shard*, a Raft group that only stores records. Shard 0, the main log, assigns offsets to those
+    /// records, and so refers to entries of this group. No member may be elected that lacks those entries.
     pub floor: Option<ElectionFloor>,
-    /// Set if apply may have to wait for another shard.
+    /// Decides when a committed entry may be applied. A standby in a second region receives the logs of its shards
+    /// separately, and uses this to keep them at states that fit together.
     pub gate: Option<Arc<dyn ApplyGate>>,
     /// This shard's share of the limits that several shards of a node have in common: the kept log, the memory for
     /// entries and records, and the expected speed of links.

@@ -3,6 +3,9 @@
 //! from memory to their files.
 //!
 //! Consensus does not notice a panic of this task, so a panic is converted into an error, which stops the shard.
+//!
+//! A *shard* is one Raft group with its state. A *checkpoint* stores that state durably, so that older entries of the
+//! log can be freed. A flush only frees memory. `share` divides the limit of memory among the shards of one node.
 
 use std::collections::BTreeSet;
 use std::io;

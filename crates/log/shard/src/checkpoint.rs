@@ -15,6 +15,9 @@
 //! For example, the last checkpoint has recorded 4,000 bytes for a segment, and step 1 extends it to 5,000. After a
 //! crash before step 4, the next start truncates the file to 4,000 bytes, and applies the same entries from the WAL
 //! again. After a crash between steps 4 and 5, the next start deletes the files that are not listed.
+//!
+//! The *index store* is an embedded key-value store. `Flusher` appends records from memory to their segment files, also
+//! between checkpoints.
 
 use std::collections::HashMap;
 use std::sync::Arc;

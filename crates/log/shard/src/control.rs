@@ -3,6 +3,9 @@
 //! The membership service changes the members and the leader with it, backups request a checkpoint, and erasures purge
 //! the log. Consensus runs only on the shard's thread. So each call is sent there as an `Operation`, and the caller
 //! waits for its result.
+//!
+//! A *shard* is one Raft group with its state, and a *checkpoint* is a durable copy of that state. An *erasure* removes
+//! the data of a person, which must also leave the log. `archived` is the last entry that was uploaded to the bucket.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,7 +92,8 @@ impl ShardControl {
         self.request(Operation::Purge).await
     }
 
-    /// For a shard that follows a bucket: stores the next entries, and waits until they are applied.
+    /// For a read-only server that applies the log which another cluster has uploaded to a bucket: stores the next
+    /// entries, and waits until they are applied.
     pub async fn append_committed(&self, records: Vec<Record>) -> Result<(), ControlError> {
         self.request(Operation::AppendCommitted(records)).await.map(drop)
     }

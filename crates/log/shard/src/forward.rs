@@ -3,6 +3,10 @@
 //! If the other member no longer leads, it has appended nothing, and the proposals are sent again. After any other
 //! error, a write may have been appended, so its caller gets the error instead. The proposer has only one batch in
 //! flight, which keeps the order across these retries.
+//!
+//! A *proposal* is the commands of one caller, and the *proposer* is the task that sends them. A proposal without
+//! commands writes nothing, so it is sent again after any error. `replicas` is the number of voters that must have the
+//! entry before the answer.
 
 use std::sync::Arc;
 

@@ -129,7 +129,8 @@ impl InFlightEntries {
         }
     }
 
-    /// Answers `Unknown` to the callers that have waited `limit` for replicas.
+    /// Answers `Unknown` to the callers that have waited `limit` for replicas. Dropping a `Waiter` sends that answer,
+    /// which means that the write may or may not take effect.
     pub fn expire(&self, limit: Duration) {
         self.state.lock().replicating.retain(|one| one.since.elapsed() < limit);
     }

@@ -3,6 +3,10 @@
 //! Services start and stop by this status, and protocols find the leader in it. Each change wakes all watchers. So a
 //! single node publishes only significant changes, such as a new term or a failure, and not each applied entry. In a
 //! cluster, the progress of the members is also published once per heartbeat.
+//!
+//! A *shard* is one Raft group with its state. Shard 0 is on all members, and *data shards* are further groups for
+//! records. In `StartMode::Follow`, a read-only server applies the log that another cluster has uploaded to a bucket.
+//! It names itself as the leader, but never leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,6 +50,7 @@ impl Publisher {
         let follows_bucket = consensus.options().mode == StartMode::Follow;
         self.caught_up |= status.is_leader || follows_bucket;
         if self.caught_up {
+            // A member that may have lost writes restricts its votes. That ends here.
             consensus.note_caught_up();
         }
         let members = self.members(consensus, status);
@@ -78,6 +83,7 @@ impl Publisher {
         let age = self.sampled_at.elapsed();
         let interval = consensus.options().election_timeout;
         if age >= interval || self.samples[0] == Lsn(0) {
+            // If the last sample is not between one and two intervals old, both samples begin again at the present LSN.
             let older = if (interval..2 * interval).contains(&age) { self.samples[1] } else { status.applied };
             self.samples = [older, status.applied];
             self.sampled_at = Instant::now();

@@ -3,6 +3,9 @@
 //! The proposer takes them from the front in batches, each of which fits into one entry. A proposal is never divided,
 //! so all its commands become visible at one LSN. A batch that the leader did not append returns to the front, which
 //! keeps the order.
+//!
+//! A *proposal* is the commands of one caller. The *proposer* is the shard's task that turns proposals into entries of
+//! the Raft log.
 
 use std::collections::VecDeque;
 

@@ -3,6 +3,10 @@
 //! A restore, a recovery or a promotion has a checkpoint and later entries, from a WAL or from the bucket. It needs the
 //! resulting state on disk before any server starts. `Replay` applies the entries with the ordinary code, but without
 //! consensus, and writes checkpoints at intervals to limit its memory.
+//!
+//! A *shard* is one Raft group with its state, and a *checkpoint* is that state on disk as of one entry. The *bucket*
+//! is the object storage to which the log is uploaded. In a *promotion*, a member in a second region takes over after
+//! the first is lost. `kv` is the key-value store with all state other than records.
 
 use std::io;
 use std::path::Path;
@@ -133,6 +137,7 @@ impl Replay {
 
         match command {
             Command::CompactedTo(compacted) => limit(compacted),
+            // A data shard, which only stores records, gets the same command inside a *decision* of the main shard.
             Command::PlaceDecisions(placing) => {
                 for decision in &mut placing.decisions {
                     if let Decision::Compact { compacted, .. } = decision {

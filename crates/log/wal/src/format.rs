@@ -3,6 +3,10 @@
 //! All integers are little-endian. Every record begins at a multiple of [`ALIGN`], so that records can be found after a
 //! damaged one. A record's checksum is seeded with its segment's header checksum. Bytes from another segment, whether
 //! left in a recycled file or copied into a payload, are therefore never valid records here.
+//!
+//! A *segment* is one file of the write-ahead log. A *record* is a Raft entry or a control record (see [`RecordType`]).
+//! A *torn tail* is an incomplete write at the end after a crash, which may be removed. The field `synced`
+//! distinguishes it from damage: a record that a later one calls durable must be intact.
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};

@@ -4,6 +4,9 @@
 //! The index does no I/O. Recovery and the writer report segments and records in the same way, so both build the same
 //! index. Retained LSNs are consecutive across segments. Truncated entries leave the index immediately, although their
 //! bytes stay in the file.
+//!
+//! A *segment* is one file of the WAL. As in Raft, a *truncation* removes the newest entries, and a *purge* the oldest.
+//! Both are written to the WAL as *control records*, which have no LSN of their own.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

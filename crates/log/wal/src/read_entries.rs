@@ -2,6 +2,9 @@
 //!
 //! Entries are located with the index, read without a lock and verified. If the segment was recycled meanwhile,
 //! verification fails, and a second index lookup distinguishes this from damage.
+//!
+//! A *segment* is one file of the WAL. When its entries are purged, it can be *recycled*: overwritten as a new segment.
+//! The *index* maps LSNs to positions in segments, and a *run* is consecutive entries in one segment.
 
 use bytes::Bytes;
 use daybook_types::codec::Codec;

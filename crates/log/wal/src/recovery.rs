@@ -7,6 +7,10 @@
 //! the page cache, after a kill or a failed fdatasync. In the latter case the kernel considers the pages clean, and
 //! another sync would write nothing. Records that no later record confirms as durable are therefore rewritten and
 //! synced.
+//!
+//! Each record has a sequence number (`Seq`), and in `synced` the highest number that was durable when it was written.
+//! That is how a later record *confirms* an earlier one. A *mark* is a record that has only this purpose. `prev` is the
+//! checksum of the previous record, and a *segment* is one file of the WAL.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

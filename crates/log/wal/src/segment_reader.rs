@@ -3,6 +3,9 @@
 //! Recovery and verification visit every record, and most records are small. So the reader keeps a *window* of 512 KiB
 //! of the file in memory, instead of making a system call for each. The bytes can also come from memory, for the fuzz
 //! target.
+//!
+//! The `Seed` is the initial state of the checksums in one file. It differs between files, so the old records in a
+//! reused file are not valid.
 
 use std::sync::Arc;
 

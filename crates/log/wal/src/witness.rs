@@ -85,6 +85,7 @@ impl Witness {
         let mut current = self.current.lock();
         let Some((content, open_file)) = &mut *current else { return Ok(()) };
         *open_file = Arc::clone(&file);
+        // Nothing has changed since the last sync, and the file is intact.
         if stored == *durable && stored.as_ref() == Some(content) {
             return Ok(());
         }
@@ -96,6 +97,7 @@ impl Witness {
         if is_new_name {
             self.sync_name()?;
         }
+        // An update can come during the fsync, so only the content from before it is certain to be durable.
         *durable = Some(before);
         Ok(())
     }

@@ -1,5 +1,8 @@
 //! The errors of copying a checkpoint, for a backup or for a member that needs a snapshot. The sender, the receiver and
 //! the backup directory share this type. Operators see its messages, so most of them say what to do next.
+//!
+//! A *checkpoint* is the stored state of a shard as of one entry. The sender *pins* it, so that its files stay readable
+//! during the copy.
 
 use std::io;
 use std::path::{Path, PathBuf};

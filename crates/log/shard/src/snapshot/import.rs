@@ -2,6 +2,9 @@
 //!
 //! The caller passes the entries of the index store, which this file writes to a new store. Those entries also list the
 //! segment files. The caller then writes these files, from whichever source it has, and calls `finish`.
+//!
+//! A *checkpoint* is the state of a shard as of one entry of its log. Its records are in *segment* files, and all other
+//! state is in the *index store*, an embedded key-value store. The *bucket* is the object storage with the backups.
 
 use std::path::{Path, PathBuf};
 

@@ -3,6 +3,8 @@
 //! These stores are not copied as their own files, but as *pages*: encoded lists of their entries. A page file is a
 //! sequence of pages, each preceded by its length in four bytes. The writer returns a hash of the file, by which the
 //! backup is verified later.
+//!
+//! The *index store* is the key-value store with all state other than records.
 
 use std::path::Path;
 

@@ -3,6 +3,10 @@
 //! The sender does not know the previous backup. So it first describes its next page by the last key and a digest. The
 //! receiver reads its own earlier entries up to that key. If their digest is the same, it uses them. Otherwise it sends a
 //! hash of each, and gets a [patch](daybook_kv::pages). A receiver without earlier entries sends no hashes.
+//!
+//! This is part of copying a checkpoint, for a backup or for another member. The *index store* is the key-value store
+//! with all state other than records, and views have stores of their own. A *page* is a list of consecutive entries of
+//! such a store. `ask` sends a request to the sender, and `unseal` checks the version and the checksum of the answer.
 
 use daybook_kv::pages::{Entry, EntryName, HashKey, PAGE_BYTES, apply_patch, digest, take_entries};
 use daybook_types::codec::DecodeError;
@@ -28,6 +32,7 @@ impl Receiver<'_> {
 
         while let Some((last, expected)) = self.next_page(of_views)? {
             let mut entries = take_entries(earlier, Some(&last), EARLIER_BYTES_MAX)?;
+            // Skip the earlier entries up to `last` that exceed the limit, so that they do not count for the next page.
             while !take_entries(earlier, Some(&last), PAGE_BYTES)?.is_empty() {}
 
             if digest(&entries) != expected {
