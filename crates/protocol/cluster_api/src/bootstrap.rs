@@ -2,6 +2,9 @@
 //!
 //! Only the node at the lowest address founds it, and only when all listed nodes answer that they are empty and have the
 //! same list. A majority would not be enough: the node that does not answer may have all the data.
+//!
+//! The list is the setting `cluster.join`. If any listed node is a member of a cluster already, this node joins that
+//! cluster instead. The *port* is the one on which nodes call each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +53,8 @@ pub async fn bootstrap(port: PeerPort, network: Network, mut addresses: Vec<Stri
     tokio::join!(ask, answer).0
 }
 
-/// The error is the reason to wait.
+/// The error is the reason to wait. `process` identifies this process, and each answer has the same kind of number.
+/// That is how a node recognizes its own address in the list.
 fn decide(process: u64, addresses: &[String], answers: &[Result<Identity, PeerError>]) -> Result<FirstStart, String> {
     let nodes = || addresses.iter().zip(answers);
     let members = nodes().filter(|(_, answer)| answer.as_ref().is_ok_and(|node| node.member.is_some()));

@@ -2,6 +2,9 @@
 //!
 //! The sender need not know the leader. It asks any member, and follows one redirection. The answer says whether the
 //! change was made, was refused, or should be tried again.
+//!
+//! A *registration* is what a member says about itself, when it joins (`Join`) and regularly afterwards (`Update`).
+//! `Duplicate` means that another running process has the identity of the sender, because a data directory was copied.
 
 use std::time::Duration;
 

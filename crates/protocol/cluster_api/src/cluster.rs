@@ -59,6 +59,8 @@ impl Cluster {
             .into_iter()
             .chain(others.iter().map(|member| local.main.address_of(member)))
             .collect();
+        // A member that has not caught up may lack the list of members, so it also tries the addresses of
+        // `cluster.join`.
         if !local.main.shard.status().borrow().caught_up {
             addresses.extend(local.file.get().joined_at);
         }
@@ -150,6 +152,7 @@ impl Cluster {
         };
         let kind = match result {
             Ok(changed) if has_secret => change_answer::Kind::Changed(changed),
+            // A node that joins on the loopback interface need not have the cluster's secret, and receives it here.
             Ok(changed) => change_answer::Kind::Changed(Changed { secret: self.local.file.get().secret, ..changed }),
             Err(ChangeError::Retry(cause)) => {
                 change_answer::Kind::Retry(Retry { cause, leader_address: self.local.main.leader_address() })

@@ -2,6 +2,11 @@
 //!
 //! The caller has passed the handshake as a member, unless it asks to join or about a promotion. If a handler fails, the
 //! connection is closed without an answer.
+//!
+//! *Shard 0* (`main`) is the log that all members have. A *data shard* is a further Raft group with the records of some
+//! partitions. Each request names a shard. The *secret* is the password that all members share. A *promotion* lets the
+//! members of a second region take over after the first is lost. *Reports* are the facts that members exchange outside
+//! the log, such as a full disk.
 
 use std::sync::Arc;
 

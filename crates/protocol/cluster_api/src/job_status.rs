@@ -3,6 +3,9 @@
 //! A *job* is the move of a data shard's replica to another member, or the removal of a member. Shard 0 records its
 //! state and its deadline. This file adds a description, and the bytes that are still to be copied according to the
 //! last reports of the members.
+//!
+//! *Shard 0* (`main`) is the log that all members have. A *data shard* is a further Raft group with the records of some
+//! partitions, and a *replica* is its copy on one member.
 
 use daybook_handle::{Job, JobKind, JobState, ShardHandle};
 use daybook_membership::{JobProgress, job_progress};

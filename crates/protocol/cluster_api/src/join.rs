@@ -42,7 +42,8 @@ pub enum JoinError {
     File(#[from] MemberFileError),
 }
 
-/// Asks the members at `addresses` to admit this node. `info` has no node id or incarnation yet.
+/// Asks the members at `addresses` to admit this node. `info` has no node id or incarnation yet. `file` is the *member
+/// file*, which keeps what the node must know before its log is open.
 pub async fn join(
     mut addresses: Vec<String>,
     shard: ShardId,
@@ -59,6 +60,8 @@ pub async fn join(
     })?;
 
     let joining = registration(&MemberInfo { incarnation, ..info }, &remembered.address);
+    // `is_unsynced` says that this node acknowledges writes before their fsync, which a cluster with data shards
+    // refuses for all but serving members.
     let request = change::Kind::Join(Registration { is_unsynced: remembered.unsynced_boot.is_some(), ..joining });
     let deadline = Instant::now() + JOIN_TIMEOUT;
     for (attempt, address) in addresses.iter().cycle().enumerate() {
@@ -66,6 +69,7 @@ pub async fn join(
             Ok(joined) => {
                 file.update(|file| {
                     file.secret = file.secret.take().or(joined.secret);
+                    // This node has no data yet. The flag stays set until it has been ready once.
                     file.awaits_copies = true;
                     file.promotions = joined.promotions.iter().copied().map(PromotionId).collect();
                 })?;

@@ -69,7 +69,8 @@ impl Local {
         }
     }
 
-    /// Stores the addresses of the other members whenever they change. Never returns.
+    /// Stores the addresses of the other members in the member file whenever they change, together with the standbys
+    /// that the next start asks whether they were promoted. Never returns.
     pub async fn remember_peers(&self) {
         loop {
             let has_caught_up = self.main.shard.status().borrow().caught_up;

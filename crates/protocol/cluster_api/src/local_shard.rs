@@ -7,6 +7,9 @@
 //! Shard 0 is the log that all members have. A *data shard* is a further Raft group, which stores the records of some
 //! partitions on three members. The copy on each of them is a *replica*. A *report* has the facts that a member sends
 //! to the leader outside of the log, such as a full disk.
+//!
+//! An *incarnation* is a number that distinguishes a replica or a data directory from an earlier one on the same node.
+//! `pins` are the checkpoints that stay readable while another member or a backup copies them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -44,7 +47,8 @@ pub struct LocalShard {
     pub send_rate: Arc<SendRate>,
     pub repairs: Repairs,
     pub reports: Mutex<ReceivedReports>,
-    /// From the last reports of all members. Only those of shard 0 have any.
+    /// For each member, the encoded offsets from which its tables and views would read again after a crash, so that
+    /// retention keeps those records. They come from the last reports. Only the reports of shard 0 have any.
     pub stored_offsets: Mutex<BTreeMap<NodeId, Bytes>>,
 }
 

@@ -20,9 +20,12 @@ impl Local {
     pub async fn exchange_reports(&self) {
         let usage = Mutex::new(DiskUsage::default());
         let of_node = || {
+            // `holds` keeps retention from removing records that a view has not stored yet. It needs the stored offsets
+            // of all members, which have arrived with their reports.
             if let Some(views) = self.views.get() {
                 views.holds().set_reports(self.main.stored_offsets.lock().clone());
             }
+            // True if this member has failed the checks for a source that another member has passed.
             let lacks_source = self.main.shard.is_avoided_by(WorkKind::Source);
             self.main.control.set_unfit_to_lead("it cannot run a source", lacks_source);
             self.with_replicas(self.node_report(), &usage.lock())
@@ -43,6 +46,8 @@ impl Local {
             sources: self.main.shard.own_source_reports().into_iter().collect(),
             abilities: self.main.shard.own_abilities().into_iter().map(encode_ability).collect(),
             locations: self.main.shard.own_locations().into_iter().map(encode_location).collect(),
+            // The open replicas of a standby or of a member with a full disk. Such a member may be unable to apply the
+            // log, and so cannot find out by itself which of them are obsolete.
             incarnations: self.replicas_to_judge().into_iter().collect(),
             ..Report::default()
         }

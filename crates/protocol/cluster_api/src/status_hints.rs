@@ -6,6 +6,9 @@
 //!
 //! A *data shard* is an additional replicated log that stores some of the topics, and can be on only some of the
 //! members.
+//!
+//! A topic is *spread* if its records are in data shards. `main` is the log that all members have. Work such as a
+//! source or a sink *avoids* a member whose checks for it have failed while another member has passed them.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +74,7 @@ fn unspread_topics(main: &ShardHandle) -> usize {
     let catalog = main.catalog();
     let unspread = catalog.topics().filter(|topic| {
         let settings = &topic.settings;
+        // Topics with event streams, internal topics and mirrors of another cluster cannot be spread.
         let is_special = settings.streams || settings.internal || settings.mirror_of.is_some();
         let can_spread = !is_special && !settings.is_compacted() && !catalog.is_reserved(topic.name.as_str());
         can_spread && !topic.configs.contains_key(daybook_handle::SPREAD_CONFIG)

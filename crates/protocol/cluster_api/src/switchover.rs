@@ -33,6 +33,8 @@ impl Local {
         }
     }
 
+    /// Returns why `standby` cannot take over, if it still has a reason after [`CATCH_UP_TIME_MAX`]. Its *description*
+    /// has the state of its replica of each shard, and in `waiting_for` why it does not serve clients yet.
     async fn lasting_obstacle(&self, check: &SwitchoverCheck, standby: &MemberStatus) -> Option<String> {
         let deadline = Instant::now() + CATCH_UP_TIME_MAX;
         loop {

@@ -2,6 +2,10 @@
 //!
 //! A client can be connected to any member. But only the holder of the sink's lease is connected to the target, so the
 //! request and its result cross the member port.
+//!
+//! A *sink* keeps another system, its *target*, up to date with a table or a view. Its *lease* is the right to run it,
+//! which one member has at a time. The *member port* is where the members call each other. With `repair`, the sink also
+//! corrects the differences.
 
 use std::sync::Weak;
 

@@ -1,5 +1,8 @@
 //! Lists the gRPC methods of the event store, each with the permission that the HTTP listener checks before the call.
 //! Only administrators can call a method that is not listed here, so a new one is never open by accident.
+//!
+//! `ByHandler` means that the rights depend on the streams or groups in the request, so the handler checks them.
+//! `audited` gives the name under which a call is recorded in the audit topic.
 
 use daybook_auth::Operation::Alter;
 use daybook_listen::route::Permission::{ByHandler, Cluster, Public, SignedIn};

@@ -2,6 +2,10 @@
 //!
 //! Callers must distinguish the two. A broken connection is retried. A refusal, such as a wrong secret or a removed
 //! member, needs an operator, and its message says what to do.
+//!
+//! A *standby* is a member in a second region. Its *promotion* after a disaster begins a new *timeline*, which is a
+//! branch of the log's history. Members on different timelines refuse each other. These two refusals, `Fenced` and
+//! `EarlierTimeline`, are retried like a broken connection.
 
 use thiserror::Error;
 

@@ -3,6 +3,10 @@
 //! A *promotion* lets the standbys of a second region take over after the primary region is lost, and can lose the
 //! latest writes. So without the operator's confirmation, the same request only reports from which entry the cluster
 //! would continue.
+//!
+//! A *standby* is a member that copies the log without voting. A *data shard* is a further log with the records of some
+//! partitions, which can have reached a standby less far than the main log. The *bucket* is the object storage to which
+//! the log is uploaded. A *timeline* is a branch of the log's history.
 
 use daybook_membership::Prefix;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,8 @@
 //! The limits of the event store's HTTP API. Everything that a client can make large or slow has a maximum here:
 //! bodies, pages, filters and names.
+//!
+//! An *event stream* is here a response of server-sent events. Its *checkpoints* tell the client how far a filtered
+//! read has scanned.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //! Suppose that a client expects version 3 of a stream, but another writer has added versions 4 and 5. The client must
 //! read those before it can decide again. With `missed_events=true`, the error already contains them, which saves a
 //! request.
+//!
+//! An append can also have a *condition*: that no event after a given position matches a query on types and tags. If
+//! that fails, the missed events are those that match. `stage` says how far the append must have come before the
+//! answer. At an early stage, the result can be `None`, because the outcome is not known yet.
 
 use daybook_command::Stage;
 use daybook_event_store::{
@@ -71,6 +75,7 @@ async fn of_streams(store: &EventStore, conflicts: &[Conflict]) -> Result<Missed
 
 async fn of_condition(store: &EventStore, condition: Condition) -> Result<Missed, ReadError> {
     let from = condition.after.map(Position::next).map_or(AllFrom::Start, AllFrom::Position);
+    // `without_hidden` omits the events that a deletion or a limit of their stream has hidden.
     let filter = Filter { query: condition.unless, without_hidden: true, ..Filter::default() };
     let page = store.read_all(from, Direction::Forwards, &filter, PAGE_EVENTS_DEFAULT, PAGE_SCANNED_EVENTS_MAX).await?;
     Ok(Missed { events: page.events, has_more: !page.at_end })

@@ -3,6 +3,10 @@
 //! A persistent subscription is a work queue for KurrentDB's clients, which create and consume it over gRPC. An event
 //! is *parked* when its consumers cannot process it, and a *replay* delivers it again. The rights are the same as over
 //! gRPC.
+//!
+//! A subscription is named by its *source*, which is the stream that it reads, and its *group*. Subscriptions run only
+//! on the leader: `on_leader` makes a follower forward the request there. `detached` completes a change and its audit
+//! record even if the client disconnects.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -4,6 +4,10 @@
 //! A request can filter by category, stream, type and tags, in its URL or, for a long query, in its body. The response
 //! is one page, with the position at which the next begins. If the client asks to follow new events, `subscribe.rs`
 //! answers instead.
+//!
+//! A *category* is the part of a stream's name before the first hyphen. `token::wait` has nothing to do with
+//! authentication. It waits until this member has applied the write that the request names, or otherwise all
+//! acknowledged writes, so that a client reads what it has written.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

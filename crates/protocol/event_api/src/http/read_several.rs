@@ -1,5 +1,9 @@
 //! The HTTP route that reads a page from each of several event streams in one request. A client that needs many streams
 //! for one decision then saves the round trips. The pages share one limit on their size.
+//!
+//! A *version* is the number of an event in its stream. `token::wait` has nothing to do with authentication. It waits
+//! until this member has applied the write that the request names, or otherwise all acknowledged writes, so that a
+//! client reads what it has written.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};

@@ -1,5 +1,12 @@
 //! The HTTP routes that read one event stream: a page of its events as JSON, or the data of a single event exactly as
 //! it was written. If the client asks to follow new events, `subscribe.rs` answers instead.
+//!
+//! A *version* is the number of an event in its stream, and a *position* is its number among all events. A *tombstoned*
+//! stream is deleted permanently.
+//!
+//! `token::wait` has nothing to do with authentication. It waits until this member has applied the write that the
+//! request names, or otherwise all acknowledged writes, so that a client reads what it has written. `api.store` is
+//! limited to the rights of the client.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -29,12 +29,14 @@ pub fn requested(headers: &HeaderMap) -> Result<Stage, Problem> {
     text.parse().map_err(|error| Problem::malformed(format!("{}: {error}", Stage::HEADER)))
 }
 
-/// The response before the commit. There is no version and no token yet.
+/// The response before the commit. It has no version yet, and no *token*, with which a later read could wait for this
+/// write.
 pub fn early_answer(stage: Stage) -> Response {
     request::json(StatusCode::ACCEPTED, &ReachedStage { stage: stage.name() })
 }
 
-/// The store for a write that is never answered before it is applied, but can ask for `durable`.
+/// Returns `store` for a write whose answer needs the outcome, such as a deletion. An early stage in the header then
+/// does not shorten the wait, but `durable` still forces an fsync.
 pub fn store_for(store: &EventStore, headers: &HeaderMap) -> Result<EventStore, Problem> {
     Ok(store.through(store.shard().acknowledging(requested(headers)?)))
 }

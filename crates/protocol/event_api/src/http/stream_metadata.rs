@@ -3,6 +3,10 @@
 //!
 //! They are stored as the last event of the metadata stream, in KurrentDB's format. Fields that begin with `$` are
 //! reserved and have different names in this API; all others are user-defined.
+//!
+//! The *metadata stream* is a second stream that belongs to each stream. A write returns a *token*, which names its
+//! entry in the log. `token::wait` delays a read until this member has applied the write with the given token, or
+//! without one, all acknowledged writes.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -119,6 +123,7 @@ async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, request: Re
     check_size(&body.bytes)?;
 
     let parameters = Parameters::read(&uri)?;
+    // The version at which the client expects the metadata stream. It is outside the body, in a header or a parameter.
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let event = NewEvent {
         id: Uuid::new_v4().to_string(),
@@ -128,6 +133,7 @@ async fn replace(api: Api, path: Path, headers: HeaderMap, uri: Uri, request: Re
         ..NewEvent::default()
     };
     let streams = vec![StreamAppend { stream: path.stream.metadata(), expected, events: vec![event] }];
+    // `store_for` reads the header `daybook-ack`, by which a client can demand an fsync before the answer.
     let appended =
         super::stage::store_for(&api.store, &headers)?.append(Append { streams, ..Append::default() }).await?;
     let token = token::of(&api, appended.lsn);

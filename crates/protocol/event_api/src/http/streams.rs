@@ -1,5 +1,13 @@
 //! The HTTP routes that list event streams and their categories, show the state of one stream, and delete a stream.
 //! Reading and appending events are in other files.
+//!
+//! A *stream* has the events of one entity, such as `order-17`, and its *category* is the text before the first hyphen.
+//! A *version* numbers an event within its stream, and a *position* among all events. A deleted stream can be written
+//! again, unless it is *tombstoned*.
+//!
+//! `token::wait` has nothing to do with authentication. It waits until this member has applied the write that the
+//! request names, or otherwise all acknowledged writes, so that a client reads what it has written. `api.store` is
+//! limited to the rights of the client.
 
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
@@ -59,6 +67,7 @@ impl<'a> StateOut<'a> {
             StreamState::None => ("none", None),
             StreamState::At(version) => ("exists", Some(version.0)),
             StreamState::SoftDeleted(version) => ("deleted", Some(version.0)),
+            // Unlike an ordinary deletion, a tombstone reports no version.
             StreamState::Tombstoned => ("tombstoned", None),
         };
         Self {
@@ -126,8 +135,11 @@ async fn info(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Resp
 
 async fn delete(api: Api, path: Path, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let parameters = Parameters::read(&uri)?;
+    // The version at which the client expects the stream. It is outside the body, in a header or a parameter.
     let expected = expected_outside(&headers, &parameters)?.unwrap_or(Expected::Any);
     let kind = if parameters.flag("tombstone", false)? { DeleteKind::Tombstone } else { DeleteKind::Soft };
+    // `store_for` reads the header `daybook-ack`, by which a client can demand an fsync before the answer. The answer
+    // always waits until the deletion is applied.
     let appended =
         super::stage::store_for(&api.store, &headers)?.delete(Delete { stream: path.stream, expected, kind }).await?;
     Ok(plain_answer(&api, &appended))

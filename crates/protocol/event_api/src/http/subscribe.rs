@@ -3,6 +3,11 @@
 //!
 //! Each message has the version or the position of its event as its id. A client that reconnects sends the last id in
 //! `Last-Event-ID`, and continues without a gap.
+//!
+//! A *version* numbers an event within its stream, and a *position* among all events. A *category* is all streams whose
+//! names have the same text before the first hyphen. In this file, *event stream* means the HTTP response. Its
+//! `checkpoint` messages say how far a filtered read has scanned, so that a client that reconnects need not scan the
+//! same events again.
 
 use std::convert::Infallible;
 
