@@ -7,6 +7,10 @@
 //!
 //! A *stream* is a named sequence of events, which are numbered by their *versions*. Each event also has a *position*,
 //! which is its number in the order of all events.
+//!
+//! A *category* is the part of a stream's name before the first hyphen. A *token* is what a write returns, so that a
+//! later read on any member can wait for that write. An *event stream* in the options below is an open response with
+//! server-sent events.
 
 mod append;
 mod event_json;

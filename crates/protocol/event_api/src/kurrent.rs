@@ -3,6 +3,11 @@
 //! Commit and prepare positions are the store's position plus 1: see `commit_position`. A category and a type can be read as
 //! the streams `$ce-<category>` and `$et-<type>`, which exist in reads only: see `category_and_type_streams`.
 //! Persistent subscriptions are a separate gRPC service.
+//!
+//! KurrentDB is another event store, whose clients can use Daybook unchanged. A *position* is the number of an event
+//! among all events. The *second protocol* is KurrentDB's newer package `v2`. *Gossip* tells clients the members of the
+//! cluster. `with_whole_messages` receives each message completely, within a shared memory budget, before it is
+//! decoded.
 
 mod append;
 mod batch_append;

@@ -46,6 +46,7 @@ impl Default for Options {
 }
 
 /// The service, to be mounted beside others on one port.
+/// `with_whole_messages` receives each message completely, within a shared memory budget, before it is decoded.
 pub fn routes(store: EventStore, options: Options) -> Routes {
     let health =
         HealthServer::new(health::Serving { shard: store.shard().clone(), stopping: options.stopping.clone() });
@@ -81,8 +82,8 @@ impl Service {
         Ok(store)
     }
 
-    /// Makes the following read see all acknowledged appends. A standby that has lost the primary region skips this,
-    /// and serves what it has.
+    /// Makes the following read see all acknowledged appends. A *standby*, which is a node in a second region, that has
+    /// lost the primary region skips this, and serves what it has.
     async fn catch_up(&self) -> Result<(), Status> {
         self.store
             .shard()

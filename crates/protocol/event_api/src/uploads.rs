@@ -1,8 +1,9 @@
 //! Limits the memory of the event requests that are being received. Memory for HTTP bodies and gRPC messages is
 //! reserved from a shared budget as their bytes arrive, so a client cannot take any by only announcing a large request.
 //!
-//! The streams that a request writes are often named in its body. Until they can be checked, a client needs the right
-//! to write some stream in order to send more than a read needs.
+//! The streams that a request writes are often named in its body, so the rights to them cannot be checked while it
+//! arrives. A request above `READER_BYTES_MAX` is therefore refused unless its client may write to at least one topic
+//! or *category* (a family of streams).
 
 use std::sync::LazyLock;
 

@@ -6,6 +6,9 @@
 //!
 //! The cookie counts only together with the header `daybook-console`. A page of another origin cannot send that header, unless
 //! it is in `http.allowed_origins`, and then the cookie is ignored.
+//!
+//! A *member* is one node of the cluster. An `Identity` is a signed-in user, and its `check` fails when its credentials
+//! have expired or were revoked.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

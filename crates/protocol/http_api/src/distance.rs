@@ -8,6 +8,10 @@
 //! - The recent past: `history.rs`.
 //! - The flow of data: `graph.rs`.
 //! - The checks of contracts: `contracts.rs`.
+//!
+//! A reader's *distance* is its lag together with its status. A *contract* is a requirement in the configs of a topic,
+//! such as "records can be replayed for one day". The `Sampler` takes the measurements of this *member*, which is one
+//! node of the cluster.
 
 mod contracts;
 mod graph;

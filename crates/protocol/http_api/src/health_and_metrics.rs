@@ -32,8 +32,8 @@ pub struct OperatorOptions {
 /// A shard and its durability setting.
 #[derive(Clone)]
 pub struct ShardView {
-    /// Whether the node is ready without a leader. A standby is, because it can serve reads in a second region after
-    /// the primary one is lost.
+    /// Whether the node is ready without a leader. That is true of a *standby*, a member in a second region, because it
+    /// can serve reads after the primary region is lost.
     pub needs_no_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     pub status: StatusWatch,
     /// The value of `wal.sync`, which defines what an acknowledgement means.

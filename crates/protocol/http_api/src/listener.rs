@@ -4,6 +4,10 @@
 //! It also limits what a connection can use before its client has signed in. Each request then goes to
 //! `sign_in_and_authorize.rs`, and from there to its route. An optional second port, for the end users of an
 //! application, is served in the same way with fewer routes.
+//!
+//! *End users* are an application's customers, who sign in with its JWTs. A `Site` is what all connections share for
+//! signing in and routing, and an `Admission` is the state of one connection. `Callers` says which of the two ports a
+//! connection belongs to.
 
 use std::convert::Infallible;
 use std::future::Future;

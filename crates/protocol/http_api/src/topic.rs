@@ -7,6 +7,9 @@
 //!
 //! - The routes: `topics.rs`, `records.rs`, `groups.rs`.
 //! - Calling the Kafka handlers: `kafka.rs`.
+//!
+//! A *member* is one node of the cluster. `shards` leads to the replicated log and its state, in which the *catalog*
+//! has the topics and their configs.
 
 mod groups;
 mod kafka;

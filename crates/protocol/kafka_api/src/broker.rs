@@ -116,7 +116,7 @@ impl Broker {
     }
 
     /// Lets a follower apply what the leader has acknowledged, so that a client sees its own changes on every broker.
-    /// Without a leader, the request is answered from the local state.
+    /// Without a leader (`is_isolated`), or after `WAIT_MAX`, the request is answered from the local state.
     pub async fn refresh(&self, api_key: i16) {
         const WAIT_MAX: Duration = Duration::from_millis(500);
         let shard = self.shards.of_metadata();

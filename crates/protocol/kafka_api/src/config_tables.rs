@@ -1,5 +1,8 @@
 //! Configs of brokers and of client metrics subscriptions, with the names, defaults and valid values of Apache Kafka
 //! 4.x. Topic configs are in the catalog, group configs in the share coordinator.
+//!
+//! Each config is described by a `Definition`. The macro `table!` builds a list of them from rows of the form `name =
+//! default, type, valid values, synonym;`.
 
 pub(crate) mod broker;
 pub(crate) mod client_metrics;

@@ -16,6 +16,9 @@
 //!
 //! AddPartitionsToTxn and AddOffsetsToTxn are checked in the same way. TxnOffsetCommit is compared with the producer's
 //! last TxnOffsetCommit instead. See `docs/design/kafka.md`.
+//!
+//! An *LSN* is the number of an entry in the replicated log, and *apply* is the step that executes committed entries in
+//! order.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

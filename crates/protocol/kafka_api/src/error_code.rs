@@ -2,6 +2,9 @@
 //!
 //! Kafka defines how clients react: they retry after a retriable code, possibly after refreshing metadata, and report
 //! any other code to the application.
+//!
+//! A write is *proposed* to the replicated log. A `ProposeError` means that this has failed, or that its outcome is
+//! unknown. A `…Refusal` means that the command was rejected, for example because its topic does not exist.
 
 use daybook_auth::{AccessRefusal, ChangeError, ResourceType};
 use daybook_command::{
@@ -98,7 +101,8 @@ pub(crate) fn of_append(refusal: &AppendRefusal) -> ErrorCode {
         AppendRefusal::WrongVersion { .. } => ErrorCode::InvalidRecord,
         // This is temporary; clients retry.
         AppendRefusal::Indexing { .. } => ErrorCode::NotLeaderOrFollower,
-        // Retriable without new metadata. A producer that has ended the transaction no longer waits for the answer.
+        // `Late`: a transaction of the producer has ended while the batch was being stored. The code is retriable
+        // without new metadata. A producer that has ended the transaction no longer waits for the answer.
         AppendRefusal::Late => ErrorCode::NotEnoughReplicas,
         AppendRefusal::NotTransactional => ErrorCode::InvalidTxnState,
         // The same code as for a non-transactional producer; its reaction depends on the API that it calls next.
@@ -126,7 +130,8 @@ pub(crate) fn of_transaction(refusal: &TransactionRefusal) -> ErrorCode {
         TransactionRefusal::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         // Retriable, because unused ids expire.
         TransactionRefusal::TooManyIds { .. } => ErrorCode::CoordinatorNotAvailable,
-        // All clients repeat the request after this code.
+        // `Overtaken`: the request may be a delayed copy from an earlier transaction. All clients repeat the request
+        // after this code.
         TransactionRefusal::Overtaken => ErrorCode::CoordinatorLoadInProgress,
         TransactionRefusal::TooManyGroups { .. } => ErrorCode::InvalidRequest,
     }

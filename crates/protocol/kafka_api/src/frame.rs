@@ -1,8 +1,9 @@
 //! Parses the beginning of a Kafka request: its length prefix, and the header with the API, the version, the
 //! correlation id and the client id.
 //!
-//! The session calls this for each *frame*, which is one request on the wire. The body is decoded later, by the
-//! handler's layout. An error here closes the connection, because no response can be built.
+//! The session calls this for each *frame*, which is one request on the wire. The body is validated and decoded later.
+//! A `Row` is the entry of one API in the table of supported APIs and versions. An error here closes the connection,
+//! because no response can be built.
 
 use bytes::Bytes;
 use thiserror::Error;

@@ -4,6 +4,9 @@
 //! buffer, which keeps all of it alive. Small requests are read several at a time through a per-thread buffer; the rest
 //! of a large request is read directly into its own buffer. Beyond the usual size of a request, that buffer grows as
 //! bytes arrive.
+//!
+//! An `Upload` is this connection's reservation in a memory budget that is shared with other connections. `resize`
+//! fails when that budget is used up.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

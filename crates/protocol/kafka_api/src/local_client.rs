@@ -72,6 +72,8 @@ impl LocalClient {
             api_versions_version: Arc::new(0.into()),
             delayed: Arc::default(),
         };
+        // Produce has no ordinary handler, because a connection pipelines its steps: validating, proposing to the log,
+        // and answering. They run one after the other here.
         if head.row.api != ApiKey::Produce {
             return handlers::answer(broker, &caller, &head, body).await.map_err(failed);
         }

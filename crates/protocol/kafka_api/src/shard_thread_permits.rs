@@ -1,4 +1,5 @@
-//! Limits how many Kafka connections are served on the thread of the shard.
+//! Limits how many Kafka connections are served on the thread of the *shard*, which is the replicated log with its
+//! state.
 //!
 //! A producer with small requests is faster there, because no other thread must be woken. But that thread also writes
 //! the log for everyone, and uses only one processor. `session/thread_choice.rs` decides which connections take these

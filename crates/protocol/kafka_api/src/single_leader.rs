@@ -23,7 +23,9 @@ use crate::wire::ApiKey;
 /// KafkaJS sends this version on its first connection, and no ApiVersions on the others.
 const API_VERSIONS: i16 = 2;
 
-/// Whether the request of `caller` can be from a client that sees one leader.
+/// Whether the request of `caller` can be from a client that sees one leader. This never applies on a member that
+/// serves reads after losing the primary region (`serves_without_leader`), or on the read-only server of `daybook
+/// restore --follow` (`follows_bucket`).
 pub(crate) fn sees_single_leader(main: &ShardHandle, caller: &Caller, api: ApiKey) -> bool {
     caller.api_versions_version.get().is_none_or(|version| *version == API_VERSIONS)
         && versions(api).is_some_and(|versions| versions.contains(&caller.version))

@@ -33,7 +33,9 @@ pub enum BodyError {
 #[error("an answer can't be encoded: {0}")]
 pub struct EncodeError(String);
 
-/// Checks a request's body against `layout`, and reads it. Byte strings in it are slices of `body`.
+/// Checks a request's body against `layout`, and reads it. The layout lists the fields of the request, and the check
+/// keeps a false list length from making the library allocate huge amounts of memory. Byte strings in it are slices of
+/// `body`.
 pub(crate) fn decode<R: Request>(layout: Layout, version: i16, body: Bytes) -> Result<R, BodyError> {
     if let Ok(api) = ApiKey::try_from(R::KEY) {
         layout::check(layout, api, version, &body)?;

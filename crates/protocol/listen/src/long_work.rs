@@ -1,7 +1,8 @@
 //! Keeps the parsing and handling of a large request from delaying other connections.
 //!
-//! The thread hands its other tasks to a new protocol thread first, so the work can borrow from its caller. One such
-//! piece of work runs per processor, which limits the memory of requests that are being parsed.
+//! The thread hands its other tasks to another thread of the runtime first (`block_in_place`), so the work can borrow
+//! from its caller. One such piece of work runs per processor, which limits the memory of requests that are being
+//! parsed.
 
 use std::cell::Cell;
 use std::num::NonZero;

@@ -2,7 +2,8 @@
 //!
 //! Each write returns a *token*, such as `0:1042`, which names its entry in the log. A read that is given the token
 //! waits until this member has applied that entry. A read without one waits for all acknowledged writes, which needs a
-//! confirmation by the leader.
+//! confirmation by the leader, unless this member is allowed to serve stale reads. A token consists of the number of
+//! the *shard* (one replicated log) and the *LSN* (the number of the entry in it).
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;

@@ -2,6 +2,9 @@
 //!
 //! Events are most of every response. A serializer would scan each constant name for characters to escape, and would need
 //! a temporary string for the time, the topic id and base64.
+//!
+//! An event's `version` is its number in its stream, and its `position` is its number among all events. In this file, a
+//! *member* is a field of a JSON object.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

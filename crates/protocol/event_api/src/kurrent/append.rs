@@ -3,6 +3,10 @@
 //! The client sends the stream and the version that it expects, and then one message for each event. A wrong version is
 //! reported in the response, not as an error of the call. `BatchAppend` uses the same functions for each of its
 //! appends.
+//!
+//! The *version* (KurrentDB says *revision*) is the number of an event in its stream. `commit_position` converts
+//! between the store's *positions*, which number all events from 0, and the client's, which start at 1. A
+//! *soft-deleted* stream can be written again, and a *tombstoned* one is deleted permanently.
 
 use daybook_auth::Operation;
 use daybook_event_store::{
@@ -61,7 +65,8 @@ pub(super) struct AppendOutcome {
     pub(super) position: Option<Position>,
 }
 
-/// Appends to one stream. This protocol reports a partly repeated append as a conflict.
+/// Appends to one stream. An append is *partly repeated* if the stream already contains some of its events, but not
+/// all. This protocol reports that as a conflict.
 pub(super) async fn append_to(
     store: &EventStore,
     stream: StreamName,
@@ -71,7 +76,7 @@ pub(super) async fn append_to(
     begin(store, stream, expected, events).await?.done(store).await
 }
 
-/// An append to one stream that was handed to the shard.
+/// An append to one stream that was submitted to the log, and whose result is not known yet.
 pub(super) struct StartedAppend {
     stream: StreamName,
     expected: Expected,
@@ -113,6 +118,7 @@ impl StartedAppend {
 /// An append without events only checks the expected version.
 async fn look_at(store: &EventStore, stream: StreamName, expected: Expected) -> Result<AppendOutcome, AppendError> {
     store.authorize(Operation::Write, EventScope::Stream(&stream))?;
+    // The answer comes from a local read, so first wait until this member has applied all acknowledged writes.
     store.shard().catch_up().await?;
     let Ok(info) = store.stream_info(&stream).await else { return Err(AppendError::Empty) };
     match info.state {

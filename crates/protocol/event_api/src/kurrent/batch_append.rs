@@ -3,6 +3,10 @@
 //!
 //! An append may arrive in parts, which are buffered until the last one arrives or the deadline passes. Appends are
 //! proposed in the order in which they became complete, and do not wait for each other.
+//!
+//! To *propose* an append is to submit it to the replicated log. An append is *open* while parts are missing, and
+//! *running* from its proposal until its answer. `commit_position` converts between the store's *positions*, which
+//! number all events from 0, and the client's, which start at 1.
 
 mod status;
 

@@ -1,5 +1,8 @@
 //! Handles KurrentDB's gRPC calls `Delete` and `Tombstone`. Both hide the events of a stream, if it has the expected
 //! version. After `Delete`, the stream can be written again. After `Tombstone`, it never can.
+//!
+//! A *version* (or *revision*) is the number of an event in its stream. `commit_position` converts between the store's
+//! *positions*, which number all events from 0, and the client's, which start at 1.
 
 use daybook_event_store::{Delete, DeleteKind, EventStore, Expected, StreamName};
 use tonic::Status;

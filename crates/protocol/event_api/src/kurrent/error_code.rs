@@ -2,6 +2,10 @@
 //! original services. Those of the package `v2` have their errors in `v2_error.rs`.
 //!
 //! Some clients find out what happened by the metadata's `exception`, some by the text: the shape of both is fixed.
+//!
+//! A `ProposeError` is a failure to write to the replicated log. With `Unknown`, the write may still have been applied.
+//! A *member* is one node of the cluster. A *soft-deleted* stream can be written again, and a *tombstoned* one is
+//! deleted permanently.
 
 use daybook_auth::Denied;
 use daybook_event_store::{AppendError, ProposeError, ReadError, StreamName};

@@ -2,6 +2,9 @@
 //!
 //! The store allows more than their protocol, such as events without a stream and any content type. These get
 //! substitutes here. A *link* is an event that refers to another one, and a client can ask to get both together.
+//!
+//! A *revision* is the number of an event in its stream, which the store calls its *version*. `commit_position`
+//! converts between the store's *positions*, which number all events from 0, and the client's, which start at 1.
 
 use std::collections::HashMap;
 

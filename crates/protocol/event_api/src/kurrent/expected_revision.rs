@@ -3,6 +3,9 @@
 //!
 //! Each gRPC call has its own message type for this, and the newer calls use negative numbers for the special cases.
 //! All become the store's `Expected`. The reverse conversion gives the numbers for the error about a wrong version.
+//!
+//! The *first protocol* is KurrentDB's original set of gRPC services, and the *second* is its package `v2`. A
+//! *soft-deleted* stream can be written again, and a *tombstoned* one is deleted permanently.
 
 use daybook_event_store::{Expected, StreamState};
 use daybook_types::StreamVersion;

@@ -3,6 +3,9 @@
 //!
 //! The event store applies most filters itself. Its regular expressions have no look-ahead or look-behind, which
 //! clients use for negation. Such an expression is applied here instead, with a limit on its work.
+//!
+//! A subscription with a filter also gets *checkpoints*, which say how far the server has searched. A *category* is the
+//! part of a stream's name before the first hyphen.
 
 use daybook_event_store::{Filter, Recorded};
 use regex::Regex;

@@ -1,4 +1,7 @@
 //! Gossip: lists the members of the cluster. Clients use it for discovery and then connect to the returned address.
+//!
+//! A *member* is one node of the cluster. The *shard* is the replicated log that holds the events, and
+//! `shard.follows()` means that it is replicated and this member is not its leader.
 
 use std::task::{Context, Poll};
 
@@ -38,6 +41,9 @@ impl Service {
 #[async_trait]
 impl Gossip for Service {
     async fn read(&self, request: Request<Empty>) -> Result<Response<ClusterInfo>, Status> {
+        // Clients keep asking the same member for as long as it answers. So one without a leader refuses, after a short
+        // wait for an election, because the others may have one. A member that serves reads after losing the primary
+        // region (`serves_without_leader`) still answers, and lists only itself.
         if !self.shard.finds_leader().await {
             return Err(no_leader());
         }
@@ -60,6 +66,7 @@ impl Gossip for Service {
         let mut members = vec![member(instance, state(status.member, !self.shard.follows()), true, endpoint)];
         for other in self.shard.members_with_health().iter().filter(|other| other.id != status.member) {
             let Some(listeners) = infos.get(other.id.node).and_then(|info| info.listeners.as_ref()) else { continue };
+            // A member without a vote in another region is not offered to clients.
             let is_far = infos.roles().region(other.id.node) != infos.roles().region(status.member.node);
             if (is_far && other.role == Role::Learner) || self.shard.serves_without_leader() {
                 continue;

@@ -3,6 +3,9 @@
 //! The request has records, and *checks*, each of which expects a state of one stream. A stream can be checked without
 //! being written. This file converts the request into one append of the event store. If that is refused, it reports all
 //! failed checks by their index, as clients expect.
+//!
+//! A *soft-deleted* stream can be written again, and a *tombstoned* one is deleted permanently. The constants of
+//! `expected_revision` are the protocol's negative numbers for these and other special states.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,9 @@
 //! The options of the services for KurrentDB's gRPC clients, and the constants that limit how much memory and time one
 //! call can use.
+//!
+//! A *batch call* is `BatchAppend`, which carries many independent appends. A *session* is the call `AppendSession` of
+//! the newer protocol (`v2`), which sends one request for each stream. A *checkpoint* tells a subscriber how far the
+//! server has searched.
 
 use std::time::Duration;
 

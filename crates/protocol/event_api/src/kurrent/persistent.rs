@@ -4,6 +4,9 @@
 //! A persistent subscription is a work queue: a named *group* of consumers shares the events of a source, and the
 //! server remembers their progress. `daybook_queues` implements that. This service converts the messages, checks the
 //! rights, and records changes in the audit topic.
+//!
+//! A *definition* is the source, group name and settings of a subscription. An event is *parked* when it is set aside,
+//! because a consumer asked for that or it was retried too often.
 
 use std::fmt::Display;
 
@@ -60,6 +63,7 @@ pub struct Service {
 }
 
 impl Service {
+    /// Subscriptions run only on the leader of the cluster. Another member directs the client there.
     fn subscriptions(&self) -> Result<Subscriptions, Status> {
         self.subscriptions.get().map_err(|_| super::error_code::not_leader(self.store.shard()))
     }

@@ -2,6 +2,11 @@
 //! either a number of events or a subscription that continues with new ones.
 //!
 //! This file parses the options, and passes the call to `read_stream.rs`, `read_all.rs` or `subscribe.rs`.
+//!
+//! `$all` is the sequence of all events. A *virtual* stream (`$ce-<category>` or `$et-<type>`) is not stored, and is
+//! read as `$all` with a filter. A *checkpoint* tells a subscriber how far the server has searched. A *link* is an
+//! event that refers to another event. `commit_position` converts between the store's *positions*, which number all
+//! events from 0, and the client's, which start at 1.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::StreamVersion;

@@ -3,6 +3,10 @@
 //!
 //! The *virtual* streams `$ce-<category>` and `$et-<type>` are read here too, because they are not stored, but are
 //! `$all` with a filter.
+//!
+//! A *position* is the number of an event in `$all`. One page scans at most `READ_LOOK_EVENTS` events, so it can be
+//! empty before the end. `links::resolve` adds the target of a *link*, an event that refers to another one, and
+//! `stream.show` presents an event as such a link.
 
 use daybook_event_store::{AllFrom, Direction, EventStore, StreamFrom, StreamName};
 use daybook_types::Position;

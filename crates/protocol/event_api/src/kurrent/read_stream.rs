@@ -1,5 +1,8 @@
 //! Answers a KurrentDB client that reads a number of events from one stream. It reads page after page from the store,
 //! and sends each event as one message. A missing stream is reported in a message too, as in KurrentDB.
+//!
+//! A *revision* (or *version*) is the number of an event in its stream. `links::resolve` adds the target of a *link*,
+//! an event that refers to another one. A *soft-deleted* stream can be written again, and counts as missing until then.
 
 use daybook_event_store::{Direction, EventStore, ReadError, StreamFrom, StreamName};
 
@@ -57,7 +60,8 @@ pub(super) fn not_found(name: &StreamName) -> ReadResp {
     ReadResp { content: Some(Content::StreamNotFound(not_found)) }
 }
 
-/// Sends the stream's first revision if the read found nothing at its start, and the last revision.
+/// Sends the stream's last revision. Before that, a forward read that found no events, and did not begin at the end, is
+/// told `next_revision` as the first revision, because that is the next one that it can read.
 async fn send_stream_bounds(
     from: StreamFrom,
     direction: Direction,

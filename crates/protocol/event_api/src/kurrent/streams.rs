@@ -34,9 +34,12 @@ impl Streams for Service {
         // A client that prefers a follower accepts that it lags.
         let accepts_lag = match request.metadata().get("requires-leader") {
             Some(value) => value == "false",
-            // A client without a preference accepts it only on a standby that has lost the primary region.
+            // A client without a preference accepts it only on a *standby*, a member in a second region, that has lost
+            // the primary region.
             None => self.store.shard().serves_without_leader(),
         };
+        // Any other read must see all acknowledged writes. `catch_up` has the leader confirm the end of the log, and
+        // waits until this member has applied it.
         if !(accepts_lag && self.store.shard().follows()) {
             self.store.shard().catch_up().await.map_err(error_code::unconfirmed)?;
         }

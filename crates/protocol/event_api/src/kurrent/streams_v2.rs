@@ -2,7 +2,12 @@
 //! several streams atomically.
 //!
 //! It has two calls for that. `AppendSession` receives one message for each stream, and `AppendRecords` has everything
-//! in one message. Both become one append in `multi_stream_append.rs`.
+//! in one message. Each becomes one append of the event store: a session in this file, and `AppendRecords` in
+//! `multi_stream_append.rs`.
+//!
+//! `store_for` limits the store to the rights of the client. `run_sized` and `append_sized` keep a large request from
+//! delaying other connections. `commit_position` converts between the store's *positions*, which number all events from
+//! 0, and the client's, which start at 1.
 
 use std::collections::HashSet;
 

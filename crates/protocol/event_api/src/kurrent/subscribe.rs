@@ -4,6 +4,10 @@
 //! The server stores nothing for such a subscription, so the client remembers its own position. With a filter, it could
 //! receive nothing for a long time. It is therefore also sent *checkpoints*, which say how far the server has searched.
 //! Further messages tell it when it has caught up or fallen behind.
+//!
+//! A *revision* is the number of an event in its stream. `commit_position` converts between the store's *positions*,
+//! which number all events from 0, and the client's, which start at 1. A *virtual* stream (`$ce-<category>` or
+//! `$et-<type>`) is `$all` with a filter, and uses positions as its revisions.
 
 use std::time::SystemTime;
 
@@ -90,7 +94,7 @@ impl SubscriptionTarget {
 async fn begin(store: &EventStore, source: Source) -> Result<Start, End> {
     Ok(match source {
         Source::Stream { name, from } => {
-            // This refuses a system stream that does not exist, before the subscription is confirmed.
+            // `stream_info` below refuses a system stream that does not exist, before the subscription is confirmed.
             store.authorize(Operation::Read, EventScope::Stream(&name)).map_err(|error| error_code::denied(&error))?;
             let info = store.stream_info(&name).await.map_err(|error| error_code::of_read(&error))?;
             let (from, last) = match from {
@@ -192,7 +196,8 @@ impl Follower<'_> {
         let interval = interval as u64;
         loop {
             let due = self.last_checkpoint.map_or(interval.checked_sub(1), |last| last.checked_add(interval));
-            // A restore can have skipped billions of positions.
+            // A restore from a backup can have skipped billions of positions. `gaps` has these ranges, and `first_from`
+            // jumps over them, so that no checkpoints are sent for them.
             let due = due.map(|due| self.gaps.first_from(Position(due)).0);
             let Some(due) = due.filter(|due| *due <= position) else { return Ok(()) };
             self.checkpoint(due).await?;

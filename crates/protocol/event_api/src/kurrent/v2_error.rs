@@ -2,6 +2,10 @@
 //!
 //! Each function builds one error, with the reason and the details by which clients recognize it. The errors of the
 //! event store are mapped to these. `rich_error.rs` has the encoding.
+//!
+//! A `ProposeError` is a failure to write to the replicated log. With `Unknown`, the write may still have been applied.
+//! A *check* is the state that an append expects of one stream, and a *violation* is a check that has failed. A
+//! *soft-deleted* stream can be written again, and a *tombstoned* one is deleted permanently.
 
 use daybook_event_store::{AppendError, ProposeError};
 use tonic::{Code, Status};
@@ -107,7 +111,8 @@ pub(super) fn violations(violations: &[Violation]) -> Status {
     streams(Code::FailedPrecondition, StreamsError::AppendConsistencyViolation, message, Some(detail))
 }
 
-/// The status for an append error. Sessions and transactions report conflicts of stream states themselves.
+/// The status for an append error. The callers (`AppendSession` and `AppendRecords`) handle conflicts and tombstoned
+/// streams before they call this, so those count as malfunctions here.
 pub(super) fn of_append(error: &AppendError) -> Status {
     match error {
         AppendError::TooLarge { bytes, bytes_max } => append_too_large(*bytes, *bytes_max),

@@ -1,8 +1,8 @@
 //! Converts what a client appends over KurrentDB's newer gRPC protocol (`v2`), which calls it a *record*, into an event
 //! of the store.
 //!
-//! A record has typed properties where an event has metadata. They become metadata as readers of the first protocol see them: a JSON
-//! object, with what is known of the schema beside the record's own properties.
+//! A record has typed properties where an event has metadata. They become metadata as readers of KurrentDB's original
+//! protocol see them: a JSON object, with what is known of the schema beside the record's own properties.
 
 use std::collections::HashMap;
 

@@ -35,10 +35,13 @@ impl Publication {
     /// Finds a published category. Rights are checked first, so a denial does not show whether the category exists.
     pub async fn open(store: EventStore, category: &str) -> Result<Self, Problem> {
         store.authorize(Operation::Read, EventScope::Category(category))?;
-        // Another member may have linked to this page from a complete one, which the client does not read again.
+        // First apply all acknowledged writes. A node of the cluster that is further ahead may have linked to this page
+        // from a complete one, which the client does not read again.
         store.shard().catch_up_unless_cut_off().await?;
 
         let is_published = |topic: &Arc<Topic>| {
+            // `settings.streams` marks an *event topic*, whose records are events. A category is stored in the event
+            // topic of the same name.
             let is_category = topic.settings.streams && !category.starts_with('_') && !category.contains('-');
             is_category && config(topic, "daybook.ldes").eq_ignore_ascii_case("true")
         };
@@ -124,7 +127,8 @@ impl Publication {
         }))
     }
 
-    /// A client may resume after the latest time that it has seen. Only the log's clock never decreases.
+    /// Whether the times of the events never decrease, so that a client may resume after the latest time that it has
+    /// seen. That holds only if the log assigns them, and not the writers.
     fn is_chronological(&self) -> bool {
         self.topic.settings.timestamp_kind == TimestampKind::LogAppendTime
     }

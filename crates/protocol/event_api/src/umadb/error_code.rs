@@ -3,6 +3,8 @@
 //!
 //! An error has a gRPC status code, and an `ErrorResponse` in its details. The clients choose their exception by the
 //! details if there are any.
+//!
+//! A `ProposeError` is a failure to write to the replicated log. With `Unknown`, the write may still have been applied.
 
 use bytes::Bytes;
 use daybook_auth::Denied;

@@ -1,5 +1,6 @@
 //! The standard gRPC health service, which UmaDB's clients and load balancers call. The server counts as serving unless
-//! its shard has crashed. Other failures, such as a missing leader, are reported by the individual calls.
+//! its *shard*, the replicated log with the state that is built from it, has crashed. Other failures, such as a missing
+//! leader, are reported by the individual calls.
 
 use daybook_handle::ShardHandle;
 use futures::StreamExt;

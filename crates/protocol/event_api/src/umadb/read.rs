@@ -1,7 +1,11 @@
 //! Handles a read of a UmaDB client: the events that match a query of types and tags, forwards or backwards.
 //!
 //! The read ends where the store ended at its first page. That position is the *head*, which the client uses in the
-//! condition of its next append. The events are sent in messages that stay within the client's size limit.
+//! condition of its next append. A read with a limit instead reports the last event of each message as the head. The
+//! events are sent in messages that stay within the client's size limit.
+//!
+//! UmaDB is another event store, whose gRPC protocol Daybook serves. A *position* is the number of an event among all
+//! events. It starts at 1 for clients and at 0 in the store, and `position`, `head` and `sequenced` convert it.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,9 @@
 //! Handles a subscription of a UmaDB client: it sends the existing events that match a query, and then new ones as they
 //! are appended. The events that are available at once are combined into one message, up to the client's size limit.
+//!
+//! UmaDB is another event store, whose gRPC protocol Daybook serves. Its *positions*, the numbers of events, start at 1
+//! and the store's at 0. `position` and `sequenced` convert them. `cut` takes as many waiting events as fit into one
+//! message.
 
 use std::collections::VecDeque;
 

@@ -6,6 +6,10 @@
 //! Each source has a stream, `umadb-<source>`, which stores the events that are appended with its position. An append
 //! first reads the end of that stream, and succeeds only if the stream is still unchanged. The position therefore only
 //! increases, and is stored atomically with the events. The position of a source is that of its stream's last event.
+//!
+//! UmaDB is another event store, whose gRPC protocol Daybook serves. `recorded_before` recognizes a repeated request by
+//! the ids of its events, and returns the original answer. `shown` converts a position of the store (from 0) to the
+//! client's form (from 1).
 
 use daybook_event_store::{
     Append, AppendError, Direction, EventStore, Expected, NewEvent, ReadError, StreamAppend, StreamFrom, StreamName,

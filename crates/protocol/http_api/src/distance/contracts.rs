@@ -1,6 +1,9 @@
 //! The HTTP route `/distances/contracts`, which `daybook check` calls. A *contract* is a requirement in the configs of
 //! a topic, such as "records can be replayed for one day". The response says for each one whether the retention and the
 //! measured rates meet it.
+//!
+//! The `Sampler` takes this node's measurements, and `current` is the latest one. Given the user, `check_contracts`
+//! leaves out what that user may not see.
 
 use daybook_distance::ContractCheck;
 use daybook_listen::route::{Client, Json, Page, Paging, Problem, Query, State, blocking};

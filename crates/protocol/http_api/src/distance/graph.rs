@@ -75,6 +75,8 @@ pub(crate) async fn show(
 }
 
 fn graph(sample: &Sample, user: &Identity, limit: usize) -> FlowGraph {
+    // `readers_for` returns the readers that the user may see, worst first. Other members of the cluster count as
+    // readers too, but are no part of the flow of data.
     let visible = Vec::from_iter(
         sample.readers_for(user).filter(|reader| !matches!(reader.kind, ReaderKind::Follower | ReaderKind::Standby)),
     );

@@ -1,5 +1,8 @@
 //! The HTTP route from which the console draws its plots. It returns the recent rates and lags of this member, of one
 //! topic or of one reader (such as a consumer group), as one list of values for each line of the plot.
+//!
+//! A *reader* is anything that processes records and can fall behind. The `Sampler` takes and keeps the measurements of
+//! this *member*, which is one node of the cluster. A *sample* is one such measurement.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

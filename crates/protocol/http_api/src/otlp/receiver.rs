@@ -150,7 +150,9 @@ impl OtlpReceiver {
     }
 }
 
-/// Refuses a topic with a config under which these records would be lost, or would bypass a check.
+/// Refuses a topic with a config under which these records would be lost, or would bypass a check. These records do not
+/// pass the validation of a Kafka produce request. `streams` marks a topic of the event store, and a *mirror* is a copy
+/// of a topic of another cluster.
 fn check_configs(Topic { name, settings, .. }: &Topic) -> Result<(), ExportError> {
     let conflicts = [
         // Compaction would keep one span of each trace.

@@ -5,6 +5,10 @@
 //!
 //! A *subject* is a named list of versions of a schema, such as `orders-value`. A deleted version is only marked, until
 //! it is deleted permanently.
+//!
+//! `catch_up_unless_cut_off` waits until this member has applied all acknowledged writes. A member that serves reads
+//! after losing the primary region does not wait. `inspect_schemas` then reads this member's copy of the registry.
+//! `on_schema_thread` runs the parsing of schemas away from the threads of connections.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! The *config* has the level of compatibility that a new schema must meet. The *mode* says whether schemas can be
 //! registered, are read-only, or are being imported with their own ids. A subject without its own value uses that of
 //! the registry.
+//!
+//! `own_settings` are the values that are set on the subject itself, and `settings` are those in effect.
+//! `check_writable` fails in a read-only mode. Without a subject in the path, the request concerns `WHOLE_REGISTRY`.
 
 use axum::body::Body;
 use daybook_auth::{Operation, Resource};

@@ -1,6 +1,8 @@
 //! Converts the errors of the schema registry into the responses that Confluent's clients expect: a JSON object with a
 //! message and a numeric code. The first three digits of a code are the HTTP status, so 40401 is a 404 for an unknown
 //! subject.
+//!
+//! A `ProposeError` is a failure to write to the replicated log. With `Unknown`, the write may still have been applied.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -1,5 +1,8 @@
 //! Declares the routes of the schema registry, with their paths, permissions and handlers. The paths are those of
 //! Confluent's REST API, so that existing serializers and tools work unchanged.
+//!
+//! A *subject* is a named list of versions of a schema. `SignedIn` and `ByHandler` both require a signed-in client. The
+//! text of `ByHandler` only documents the rights, which the handler itself checks.
 
 use daybook_handle::ShardHandle;
 use daybook_listen::route::Permission::{self, ByHandler, SignedIn};

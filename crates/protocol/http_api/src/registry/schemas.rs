@@ -3,6 +3,10 @@
 //!
 //! Rights belong to *subjects*, which are named lists of schemas. So a client needs READ on one of the subjects that
 //! have the schema.
+//!
+//! `catch_up_unless_cut_off` waits until this member has applied all acknowledged writes. A member that serves reads
+//! after losing the primary region does not wait. `inspect_schemas` reads this member's copy of the registry.
+//! `call.lists` says whether the request wants an item, given whether it is marked as deleted.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //! A *subject* is a named list of versions of a schema, such as `orders-value`. These handlers list, show, register and
 //! delete versions, and test whether a new schema would be compatible. They check the rights and convert the JSON, and
 //! `daybook_registry` does the work.
+//!
+//! A deleted version is only marked, until it is deleted permanently. `call.lists(is_deleted)` says whether the request
+//! wants such an item. `call.read_subject` checks READ and loads the subject of the path. `call.audited` makes a change
+//! and records it in the audit topic.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //!
 //! Kafka has separate requests for classic, consumer, streams and share groups. These routes show all four kinds in one
 //! form. Only the leader knows the members of a group.
+//!
+//! `on_leader` makes other nodes forward a request to the leader of the cluster. A `VisibleGroup` is a group without
+//! the topics that the client may not describe. `api.call` runs a Kafka handler inside the process, with the given
+//! version of the request.
 
 mod reset;
 mod state;

@@ -101,7 +101,8 @@ fn unless_any<T>(code: i8, decode: fn(i8) -> Result<T, Refusal>) -> Result<Optio
     (code != ANY).then(|| decode(code)).transpose()
 }
 
-/// The fields of an ACL, and of a filter for ACLs.
+/// The fields of an ACL, and of a filter for ACLs, in wire order. Requests are checked against these before they are
+/// decoded.
 pub(super) const FIELDS: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -2,6 +2,10 @@
 //!
 //! A transactional producer can commit the offsets of a consumer group as part of its transaction. With this request it
 //! first adds the group to the transaction. The offsets follow in TxnOffsetCommit.
+//!
+//! `transactional::apply` proposes the step to the replicated log, and waits for the decision. `seen` is the log
+//! position of this connection's previous transactional answer. The log refuses the command if the producer has ended a
+//! transaction since then, because the request may then be a delayed copy.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::AddToTransaction;
@@ -12,8 +16,10 @@ use crate::error_code::{self, ErrorCode};
 use crate::handlers::transactional;
 use crate::wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
+/// From this version on a producer that a newer one has replaced receives PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
+/// The dispatcher has already checked the right WRITE on the transactional id.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -33,6 +39,8 @@ pub(super) async fn handle(
     AddOffsetsToTxnResponse::default().with_error_code(error_code::code(error))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -3,6 +3,10 @@
 //!
 //! The transaction must know them, so that its end reaches all of its records. All partitions of a request are added,
 //! or none.
+//!
+//! `transactional::apply` proposes the step to the replicated log, and waits for the decision. `seen` is the log
+//! position of this connection's previous transactional answer. The log refuses the command if the producer has ended a
+//! transaction since then, because the request may then be a delayed copy.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AddToTransaction, TransactionalProducer};
@@ -21,6 +25,7 @@ use crate::wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnRespons
 
 /// From this version on the request is sent by brokers, for several transactions at once (KIP-890).
 const BATCHED_FROM: i16 = 4;
+/// From this version on a producer that a newer one has replaced receives PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 pub(super) async fn handle(
@@ -158,6 +163,8 @@ fn results(
     topics.into_iter().zip(outcomes).map(of_topic).collect()
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

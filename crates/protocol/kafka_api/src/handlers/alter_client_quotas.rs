@@ -3,6 +3,10 @@
 //!
 //! The quotas are stored in the log, and the module `quota` enforces them. The checks are those of Kafka's
 //! `ClientQuotaControlManager`.
+//!
+//! `topic_change::apply` proposes the commands to the replicated log, audits them, and returns one result for each, in
+//! order. An *entity* is whom a quota applies to. Its encoded name is the key under which the quotas are stored as
+//! configs.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -135,6 +139,8 @@ fn invalid(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

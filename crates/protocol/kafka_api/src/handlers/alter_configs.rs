@@ -2,6 +2,8 @@
 //! request omits return to their defaults.
 //!
 //! Kafka has deprecated it in favor of IncrementalAlterConfigs (KIP-339). `config_change.rs` does the work for both.
+//!
+//! `alter` checks the rights, validates and stores the configs, and `reported!` converts its results for the response.
 
 use crate::broker::{Broker, Caller};
 use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, reported};
@@ -22,6 +24,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: AlterConfi
     AlterConfigsResponse::default().with_responses(reported!(AlterConfigsResourceResponse, outcomes))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

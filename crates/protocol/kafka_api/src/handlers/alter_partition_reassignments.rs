@@ -16,6 +16,7 @@ use crate::wire::messages::alter_partition_reassignments_response::{
 };
 use crate::wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
+/// The dispatcher has already checked the right ALTER on the cluster.
 pub(super) async fn handle(
     broker: &Broker,
     _caller: &Caller,
@@ -62,6 +63,8 @@ fn judge(broker: &Broker, catalog: &Catalog, topic: &StrBytes, asked: &Reassigna
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

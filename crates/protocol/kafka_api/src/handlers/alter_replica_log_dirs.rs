@@ -42,6 +42,8 @@ pub(super) async fn handle(
     AlterReplicaLogDirsResponse::default().with_results(results)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always(

@@ -1,5 +1,8 @@
 //! Handles Kafka's AlterShareGroupOffsets request, with which an administrator makes a share group continue at other
 //! offsets. The group must have no members. All records from the new offsets on are delivered again.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
+//! `broker.share()` is their coordinator, and fails unless this node is the leader.
 
 use std::collections::HashMap;
 
@@ -17,6 +20,7 @@ use crate::wire::messages::alter_share_group_offsets_response::{
 use crate::wire::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use crate::wire::{text, uuid};
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -71,6 +75,8 @@ fn refused(error: &ShareError) -> AlterShareGroupOffsetsResponse {
         .with_error_message(Some(text(error.to_string())))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -1,5 +1,7 @@
 //! AlterUserScramCredentials (KIP-554): sets and deletes the verifiers of users. The changes to one user take effect
 //! together or not at all. Setting a verifier creates the user.
+//!
+//! A *verifier* is what the server stores for SCRAM instead of the password.
 
 use daybook_auth::{
     Operation, PutUser, Resource, SCRAM_ITERATIONS, ScramMechanism, ScramVerifier, verifier_of_salted_password,
@@ -75,6 +77,8 @@ fn verifier(mechanism: ScramMechanism, asked: &ScramCredentialUpsertion) -> Resu
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     const UPSERTION: Layout = &[

@@ -107,6 +107,8 @@ fn is_software_text(text: &str) -> bool {
     text.chars().all(is_inner) && is_outer(text.chars().next()) && is_outer(text.chars().next_back())
 }
 
+/// The fields of the request in wire order, each with its versions and its encoding. The request is checked against
+/// this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

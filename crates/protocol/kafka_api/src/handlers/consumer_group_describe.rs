@@ -100,6 +100,8 @@ fn assignment<'a>(catalog: &Catalog, partitions: impl Iterator<Item = &'a Partit
     Assignment::default().with_topic_partitions(by_topic.into_iter().filter_map(topic).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("group_ids", List(&Text)), always("include_authorized_operations", Fixed(1))]

@@ -21,6 +21,7 @@ use crate::wire::{text, uuid};
 /// From here on members make their ids themselves (KIP-1082).
 const ID_BY_MEMBER_FROM: i16 = 1;
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -59,6 +60,7 @@ fn asked(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatReque
             .as_ref()
             .map(|names| names.iter().map(|name| Arc::from(name.as_str())).collect()),
         regex: request.subscribed_topic_regex.as_ref().map(word),
+        // A subscription by pattern may match only the topics that the user may describe.
         regex_filter: match caller.identity.is_administrator() {
             true => None,
             false => Some(Arc::new(DescribableTopics(caller.identity.clone()))),
@@ -106,6 +108,8 @@ fn refused(error: GroupError) -> ConsumerGroupHeartbeatResponse {
         .with_error_message(Some(text(error.to_string())))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -1,5 +1,9 @@
 //! Handles Kafka's CreatePartitions request, which raises the number of partitions of existing topics. Each topic is
 //! checked separately, and gets its own result. A request can also ask only for this validation.
+//!
+//! `topic_change::apply` proposes the commands to the replicated log, audits them, and returns one result for each, in
+//! order. Daybook places replicas itself, so replicas that a request names are only validated. `Cluster::assignable`
+//! lists the brokers that it may name.
 
 use std::collections::BTreeMap;
 
@@ -106,6 +110,8 @@ fn plan(
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

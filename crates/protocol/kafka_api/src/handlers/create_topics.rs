@@ -3,6 +3,10 @@
 //! Each topic is checked separately: the client's rights, the name, the number of partitions and replicas, and the
 //! configs. The valid ones are then proposed to the log, unless the request asks only for validation. The checks and
 //! their order are those of Kafka's `ReplicationControlManager`, so that tools get the errors that they expect.
+//!
+//! `topic_change::apply` proposes the commands to the replicated log, audits them, and returns one result for each, in
+//! order. Daybook places replicas itself, so replicas that a request names are only validated. `Cluster::assignable`
+//! lists the brokers that it may name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +48,7 @@ struct Plan {
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let cluster = Cluster::of(broker);
     let replicas = cluster.assignable().len() as i16;
+    // Clients see a new broker before it can hold replicas. So wait briefly if more are about to become assignable.
     if request.topics.iter().any(|topic| topic.replication_factor > replicas || !topic.assignments.is_empty()) {
         cluster.wait_for_replicas(request.timeout_ms).await;
     }
@@ -254,6 +259,8 @@ fn effective(plan: &Plan) -> Vec<CreatableTopicConfigs> {
     topic_config::definitions().iter().map(config).collect()
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

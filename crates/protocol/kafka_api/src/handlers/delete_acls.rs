@@ -18,7 +18,8 @@ const MATCHES_MAX: usize = 100_000;
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let mut allowed = caller.authorize(Operation::Alter, Resource::CLUSTER);
     if allowed.is_ok() {
-        // On outdated state, a filter would miss a rule and still report success.
+        // First apply all changes that the cluster has acknowledged. On outdated state, a filter would miss a rule and
+        // still report success.
         let current = broker.shards.of_metadata().catch_up().await;
         allowed = current.map_err(|error| Refusal::new(ErrorCode::NotController, error.to_string()));
     }
@@ -61,6 +62,8 @@ fn matching(acl: Acl) -> DeleteAclsMatchingAcl {
         .with_permission_type(acl.permission.code().cast_signed())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("filters", List(&Struct(acl::FIELDS)))]

@@ -3,6 +3,9 @@
 //!
 //! Tables, views and sinks may still need those records. So the request first waits a limited time for such readers. It
 //! is refused if it would remove the input of a table or a view that the voting members do not have yet.
+//!
+//! A *trim* is the log's command that advances one start offset. *Apply* is the step that executes it, and an *LSN* is
+//! the number of a log entry. A *sink* copies records to another system.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{TrimPartition, TrimRefusal};
@@ -121,6 +124,8 @@ async fn propose(broker: &Broker, commands: Vec<TrimPartition>) -> Result<Vec<Re
     broker.shards.of_whole_request().propose_all(commands).await.map_err(|error| error_code::of_propose(&error))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

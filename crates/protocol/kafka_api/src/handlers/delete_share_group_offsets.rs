@@ -1,5 +1,8 @@
 //! Handles Kafka's DeleteShareGroupOffsets request, with which an administrator makes a share group forget its progress
 //! in some topics. The group must have no members.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
+//! `broker.share()` is their coordinator, and fails unless this node is the leader.
 
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::ShareError;
@@ -12,6 +15,7 @@ use crate::wire::messages::delete_share_group_offsets_response::DeleteShareGroup
 use crate::wire::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use crate::wire::{text, uuid};
 
+/// The dispatcher has already checked the right DELETE on the group.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -48,6 +52,8 @@ fn refused(error: &ShareError) -> DeleteShareGroupOffsetsResponse {
         .with_error_message(Some(text(error.to_string())))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("group_id", Text), always("topics", List(&Struct(&[always("topic_name", Text)])))]

@@ -1,5 +1,8 @@
 //! Handles Kafka's DeleteTopics request, which deletes topics with all their records. Newer versions can name a topic
 //! by its id. Each topic is authorized separately, and gets its own result.
+//!
+//! `topic_change::apply` proposes the commands to the replicated log, audits them, and returns one result for each, in
+//! order.
 
 use std::collections::HashSet;
 
@@ -95,6 +98,8 @@ fn response(asked: Asked) -> DeletableTopicResult {
         .with_error_message(message)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

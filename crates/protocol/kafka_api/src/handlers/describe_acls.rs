@@ -10,6 +10,7 @@ use crate::wire::messages::describe_acls_response::{AclDescription, DescribeAcls
 use crate::wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::wire::text;
 
+/// The dispatcher has already checked the right DESCRIBE on the cluster.
 pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let found = acl::filter!(request).find(broker);
     let (code, message) = code_and_text(&found);
@@ -35,4 +36,6 @@ pub(super) async fn handle(broker: &Broker, _caller: &Caller, request: DescribeA
         .with_resources(resources.collect())
 }
 
+/// The fields of the request in wire order. The request is checked against this before it is decoded, so that a
+/// malformed one is refused early.
 pub(super) const LAYOUT: crate::layout::Layout = acl::FIELDS;

@@ -20,6 +20,7 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
+/// The dispatcher has already checked the right DESCRIBE_CONFIGS on the cluster.
 pub(super) async fn handle(
     broker: &Broker,
     _caller: &Caller,
@@ -94,6 +95,8 @@ fn matches(entity: &Entity, components: &[ComponentData], strict: bool) -> bool 
     components.iter().all(is_met) && (!strict || entity.parts().count() == components.len())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

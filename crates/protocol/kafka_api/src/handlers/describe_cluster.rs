@@ -3,6 +3,9 @@
 //!
 //! Our own command line adds a tagged field to the request, and then also gets the addresses of the node's HTTP and SQL
 //! listeners.
+//!
+//! The *main shard* is the replicated log that all members of the cluster have. `Cluster::seen_from` gives the brokers
+//! with the addresses that suit the listener at which this client has arrived.
 
 use daybook_auth::Resource;
 
@@ -59,6 +62,8 @@ fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {
         .with_cluster_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -15,6 +15,7 @@ use crate::wire::messages::describe_groups_response::{DescribedGroup, DescribedG
 use crate::wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use crate::wire::text;
 
+/// From this version on a missing group is an error.
 const NOT_FOUND_VERSION: i16 = 6;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
@@ -62,7 +63,7 @@ fn describe(
     }
 }
 
-/// This API treats a group of the consumer group protocol as missing.
+/// This API treats a consumer group (KIP-848) or a streams group as missing.
 fn of_another_kind(version: i16) -> DescribedGroup {
     let dead = text(GroupState::Dead.as_str());
     if version < NOT_FOUND_VERSION {
@@ -95,6 +96,8 @@ fn failed(error: ErrorCode) -> DescribedGroup {
     DescribedGroup::default().with_error_code(error_code::code(Some(error)))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("groups", List(&Text)), since(3, "include_authorized_operations", Fixed(1))]

@@ -15,6 +15,7 @@ use crate::wire::text;
 /// Where a size isn't known.
 const UNKNOWN: i64 = -1;
 
+/// The dispatcher has already checked the right DESCRIBE on the cluster.
 pub(super) async fn handle(
     broker: &Broker,
     _caller: &Caller,
@@ -45,7 +46,8 @@ fn described(broker: &Broker, topic: &Topic, indexes: impl IntoIterator<Item = i
     let partition = |index| {
         let main = broker.shards.of_topic(topic.id);
         let id = topic.partition(index)?;
-        // A partition with a `placement` is stored in a data shard, which only some members have.
+        // A partition with a `placement` is stored in a *data shard*, a further Raft group that only some members have.
+        // It is omitted unless this member has a replica of that shard.
         if main.placement(id).is_some_and(|placement| main.replica(placement.shard).is_none()) {
             return None;
         }
@@ -68,6 +70,8 @@ fn space(directory: &str) -> (i64, i64) {
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("topics", List(&Struct(&[always("topic", Text), always("partitions", List(&Fixed(4)))])))]

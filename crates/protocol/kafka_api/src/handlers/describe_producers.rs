@@ -55,6 +55,8 @@ fn producers(broker: &Broker, caller: &Caller, topic: &TopicName, index: i32) ->
     Ok(found.into_iter().map(state).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("topics", TOPIC_PARTITIONS)]

@@ -2,6 +2,10 @@
 //!
 //! Daybook has no separate log for metadata, so the response describes the log of the main shard. Only the leader knows
 //! the progress of the other members.
+//!
+//! The *main shard* is the replicated log that all members of the cluster have. An *LSN* is the number of an entry in
+//! it, and is reported as an offset. `matched` is the last entry that a member is known to have, and `silent_for` is
+//! the time since its last message.
 
 use daybook_command::Role;
 use daybook_types::Lsn;
@@ -20,6 +24,7 @@ const NODES_FROM: i16 = 2;
 /// From this version on it says when a voter was last seen.
 const SEEN_FROM: i16 = 1;
 
+/// The dispatcher has already checked the right DESCRIBE on the cluster.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
     let is_known = |topic: &crate::wire::messages::describe_quorum_request::TopicData| {
         &*topic.topic_name.0 == TOPIC && topic.partitions.iter().all(|partition| partition.partition_index == 0)
@@ -73,6 +78,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DescribeQu
     response.with_nodes(nodes.collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always(

@@ -1,5 +1,8 @@
 //! Handles Kafka's DescribeShareGroupOffsets request, with which tools show the progress of share groups. For each
 //! partition, that is the *start offset*, below which all records are finished, and the lag.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
+//! `broker.share()` is their coordinator, and fails unless this node is the leader.
 
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::{ShareError, StoredShareOffset};
@@ -88,6 +91,8 @@ fn reported(broker: &Broker, id: PartitionId, kept: Option<&StoredShareOffset>) 
         .with_lag(kept.and_then(|kept| kept.lag).unwrap_or(-1))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always(

@@ -30,6 +30,7 @@ pub(super) async fn handle(
         }
         let key = TransactionalId::new(&id.0);
         let shard = broker.shards.of_transaction(&key);
+        // Only the leader of the log is the coordinator of transactions.
         if shard.follows() {
             return TransactionState::default()
                 .with_error_code(ErrorCode::NotCoordinator.code())
@@ -71,6 +72,8 @@ fn topics(catalog: &Catalog, found: &Transactional) -> Vec<TopicData> {
     by_topic.into_iter().map(topic).collect()
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("transactional_ids", List(&Text))]

@@ -1,4 +1,6 @@
 //! DescribeUserScramCredentials (KIP-554): the mechanisms and iteration counts of users. Never their verifiers.
+//!
+//! A *verifier* is what the server stores for SCRAM instead of the password.
 
 use indexmap::IndexMap;
 
@@ -11,6 +13,7 @@ use crate::wire::messages::describe_user_scram_credentials_response::{
 use crate::wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use crate::wire::text;
 
+/// The dispatcher has already checked the right DESCRIBE on the cluster.
 pub(super) async fn handle(
     broker: &Broker,
     _caller: &Caller,
@@ -45,6 +48,8 @@ pub(super) async fn handle(
     DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results.collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("users", List(&Struct(&[always("name", Text)])))]

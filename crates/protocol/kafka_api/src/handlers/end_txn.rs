@@ -2,6 +2,9 @@
 //!
 //! All partitions are ordered by one log, so this is one command, and needs none of Kafka's two phases. All records and
 //! offsets of the transaction become visible at once, or none ever do.
+//!
+//! A `Stage` says how far the write must have come before it is answered: `Applied` is the default, and `Durable` also
+//! forces an fsync. `seen` is the log position of this connection's previous transactional answer.
 
 use daybook_command::{EndTransaction, Stage, TransactionRefusal};
 
@@ -10,10 +13,12 @@ use crate::error_code::{self, ErrorCode};
 use crate::handlers::{produce, transactional};
 use crate::wire::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
+/// From this version on a producer that a newer one has replaced receives PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// From this version on the response gives the producer a new epoch (KIP-890).
 const BUMPS_FROM: i16 = 5;
 
+/// The dispatcher has already checked the right WRITE on the transactional id.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequest) -> EndTxnResponse {
     if request.transactional_id.0.is_empty() {
         return EndTxnResponse::default().with_error_code(error_code::code(Some(ErrorCode::InvalidRequest)));
@@ -48,6 +53,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: EndTxnRequ
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

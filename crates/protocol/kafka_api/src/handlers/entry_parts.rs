@@ -1,6 +1,9 @@
 //! Splits the commands of a large request over several entries, because other writers wait while one entry is applied.
 //!
 //! The unit of work is one partition that is created or deleted, or one event or tag that is indexed.
+//!
+//! An *entry* is one item of the replicated log, and can hold several commands. To *apply* it is to execute them, which
+//! happens for one entry at a time.
 
 /// The work of one entry, unless a single command needs more.
 pub(super) const ENTRY_WORK_MAX: usize = 16_384;

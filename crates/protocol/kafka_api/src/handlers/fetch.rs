@@ -43,6 +43,7 @@ pub(super) async fn answer(
     request: FetchRequest,
 ) -> Result<Answer, RequestError> {
     let version = caller.version;
+    // With a quota, a response has at most the bytes that the client may get in one window of measurement.
     let window_max = broker.quotas.window_max(&broker.shards.catalog(), Measure::Fetch, caller.quota_client());
     let limits = Limits {
         bytes_max: usize::try_from(request.max_bytes)
@@ -64,6 +65,7 @@ pub(super) async fn answer(
     let targets = targets(broker, caller, &rack, &fetching.partitions).await;
     let Handled { output: mut gathered, busy } =
         busy(wait_for_records(broker, targets, limits, bytes_min, wait_max)).await;
+    // Check READ again, because it can have been revoked during the wait.
     withhold_revoked(caller, &broker.shards.catalog(), &fetching.partitions, &mut gathered);
 
     let throttle_ms = throttle(broker, caller, gathered.iter().map(|gathered| gathered.bytes).sum(), busy);
@@ -164,7 +166,8 @@ async fn wait_for_records(
 
     let mut stopping = broker.stopping.clone();
     loop {
-        // Register before reading, so that any later append ends the wait.
+        // Register for new records before reading, so that any later append ends the wait. `gather` reads all
+        // partitions once, without waiting for records.
         let mut watch = broker.shards.of_whole_request().watch_holders(&existing);
         (targets, gathered) = gather(broker.shards.of_whole_request(), targets, limits).await;
         if is_enough(&targets, &gathered, bytes_min) {
@@ -194,6 +197,8 @@ fn is_enough(targets: &[Target], gathered: &[PartitionReadResult], bytes_min: us
     targets.iter().zip(gathered).any(is_urgent) || bytes >= bytes_min || has_backlog
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: Layout = {
     use crate::layout::*;
     &[

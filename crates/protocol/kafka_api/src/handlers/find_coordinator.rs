@@ -2,6 +2,9 @@
 //! transactional id.
 //!
 //! Kafka spreads these over its brokers. In Daybook, the answer is always the leader of the main shard.
+//!
+//! The *main shard* is the replicated log that all members of the cluster have. `Cluster::seen_from` gives the brokers
+//! with the addresses that suit the listener at which this client has arrived.
 
 use daybook_auth::{Operation, Resource};
 
@@ -90,6 +93,8 @@ fn is_topic_id(text: &str) -> bool {
 
 const TOPIC_ID_LETTERS: usize = 22;
 
+/// The fields of the request in wire order, each with its versions and its encoding. The request is checked against
+/// this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[between(0, 3, "key", Text), since(1, "key_type", Fixed(1)), since(4, "coordinator_keys", List(&Text))]

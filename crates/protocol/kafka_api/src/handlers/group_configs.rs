@@ -62,8 +62,8 @@ pub(super) fn check(broker: &Broker, configs: &BTreeMap<String, String>) -> Resu
     })
 }
 
-/// The server writes the letters, so the user who configures them must have the rights to copy the records.
-/// `configs` are those after the changes.
+/// The server writes the *dead letters*, which are those copies, so the user who configures them must have the rights
+/// to copy the records. `configs` are those after the changes.
 pub(super) fn check_dead_letters(
     broker: &Broker,
     caller: &Caller,
@@ -86,6 +86,7 @@ pub(super) fn check_dead_letters(
     let Some(name) = config::dead_letter_topic(configs) else { return Ok(()) };
     caller.authorize(Operation::Write, Resource::topic(name))?;
 
+    // A topic is *captured* if a source copies a database table into it. No other writer is allowed there.
     let is_captured = broker.shards.of_metadata().capturing_source(name).is_some();
     if is_captured || !catalog.topic(name).is_some_and(|topic| topic.settings.takes_dead_letters()) {
         let error = ShareError::DeadLetterTopic { topic: name.to_owned() };

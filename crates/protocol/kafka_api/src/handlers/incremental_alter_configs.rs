@@ -1,6 +1,8 @@
 //! Handles Kafka's IncrementalAlterConfigs request (KIP-339), which changes single configs of a topic or another
 //! resource, and leaves the others as they are. A config can be set or reset, and items can be added to a list or
 //! removed from it. `config_change.rs` does the work.
+//!
+//! `alter` checks the rights, validates and stores the configs, and `reported!` converts its results for the response.
 
 use crate::broker::{Broker, Caller};
 use crate::handlers::config_change::{Asked, Mode, RequestedChange, alter, reported};
@@ -27,6 +29,8 @@ pub(super) async fn handle(
     IncrementalAlterConfigsResponse::default().with_responses(reported!(AlterConfigsResourceResponse, outcomes))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -37,7 +37,7 @@ async fn init(
 ) -> Result<ProducerIdAllocated, ErrorCode> {
     match &request.transactional_id {
         Some(id) => caller.check(Operation::Write, Resource::transactional_id(id))?,
-        // KIP-679
+        // Since KIP-679, the right to write to any topic is enough for an idempotent producer.
         None if caller.identity.allows_any(Operation::Write, daybook_auth::ResourceType::Topic) => {}
         None => caller.check(Operation::IdempotentWrite, Resource::CLUSTER)?,
     }
@@ -56,6 +56,7 @@ async fn init(
     if transactional_id.0.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
+    // The server uses ids with certain prefixes for its own transactions, those of SQL and of sources.
     if transactional::is_reserved(&transactional_id.0) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
@@ -70,6 +71,8 @@ async fn init(
     transactional::apply(&shard, caller, command).await
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

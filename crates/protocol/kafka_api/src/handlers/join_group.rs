@@ -19,6 +19,7 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 /// From this version on a leader can be instructed to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: JoinGroupRequest) -> JoinGroupResponse {
     let asked = asked(caller, &request);
     if broker.is_share_group(&asked.group) {
@@ -86,6 +87,8 @@ fn refusal(version: i16, refused: &JoinRefused) -> JoinGroupResponse {
         .with_member_id(member_text(&refused.member))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

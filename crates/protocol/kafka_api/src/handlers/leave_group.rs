@@ -13,6 +13,7 @@ use crate::wire::messages::{LeaveGroupRequest, LeaveGroupResponse};
 /// From this version on a request can remove several members, and static members by instance id (KIP-345).
 const SEVERAL_MEMBERS_VERSION: i16 = 3;
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: LeaveGroupRequest) -> LeaveGroupResponse {
     let leavers = leavers(caller.version, &request);
     let left = async { broker.coordinator()?.leave(&group_id(&request.group_id), &leavers).await }.await;
@@ -53,6 +54,8 @@ fn code(outcome: Result<(), GroupError>) -> i16 {
     error_code::code(outcome.err().map(error_code::of_group))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -13,6 +13,7 @@ use crate::wire::text;
 
 const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
+/// The dispatcher has already checked the right DESCRIBE_CONFIGS on the cluster.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -55,6 +56,8 @@ fn names(broker: &Broker, resource_type: i8) -> Vec<String> {
     }
 }
 
+/// The fields of the request in wire order, each with its versions and its encoding. The request is checked against
+/// this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[since(1, "resource_types", List(&Fixed(1)))]

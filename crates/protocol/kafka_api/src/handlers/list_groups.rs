@@ -21,7 +21,8 @@ use crate::wire::{StrBytes, text};
 const SHARE_TYPE: &str = "share";
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
-    // Clients ask every broker and merge the lists.
+    // Clients ask every broker and merge the lists, so only the leader lists anything. A follower's empty list has a
+    // retriable error if it knows no other leader, because no broker has the real list then.
     if broker.shards.of_whole_request().follows() {
         return ListGroupsResponse::default().with_error_code(empty_list_code(broker));
     }
@@ -117,6 +118,8 @@ fn listed(id: &GroupId, group: &Known) -> list_groups_response::ListedGroup {
         .with_group_type(text(group.kind.as_str()))
 }
 
+/// The fields of the request in wire order, each with its versions and its encoding. The request is checked against
+/// this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[since(4, "states_filter", List(&Text)), since(5, "types_filter", List(&Text))]

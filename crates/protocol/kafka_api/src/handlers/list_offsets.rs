@@ -37,7 +37,7 @@ enum Asked {
     AtOrAfter(TimestampMs),
     MaxTimestamp,
     EarliestLocal,
-    /// The last offset of the closed segments in the bucket.
+    /// The last offset of the closed segments in the *bucket*, the object storage to which they are uploaded.
     LatestTiered,
     /// The first offset that is not yet in the bucket (KIP-1023).
     EarliestPendingUpload,
@@ -61,6 +61,8 @@ impl Found {
 }
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    // Old offsets must not be reported. So this member must be the leader, or, in a cluster with several Raft groups
+    // (*data shards*), must first catch up. A standby that has lost the primary region answers with what it has.
     let confirmed = confirm_offsets(broker.shards.of_whole_request()).await;
     let duplicates = duplicates(&request);
     let isolation = isolation::of(request.isolation_level);
@@ -195,6 +197,8 @@ fn what(timestamp: i64, version: i16) -> Result<Asked, ErrorCode> {
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -35,7 +35,8 @@ pub(super) async fn handle(
     caller: &Caller,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    // Clients ask every broker and merge the lists.
+    // Clients ask every broker and merge the lists, so only the leader lists anything. A follower's empty list has a
+    // retriable error if it knows no other leader, because no broker has the real list then.
     if broker.shards.of_whole_request().follows() {
         return ListTransactionsResponse::default().with_error_code(empty_list_code(broker));
     }
@@ -93,6 +94,8 @@ fn state(id: &TransactionalId, found: &Transactional) -> TransactionState {
         .with_transaction_state(text(found.phase.name()))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -1,5 +1,5 @@
-//! Converts the names of groups and members between Kafka's messages and the types of the group coordinator. All
-//! handlers of group requests use these functions.
+//! Converts the names of groups and members between Kafka's messages and the types of the group coordinator. The
+//! handlers of group requests share these functions.
 
 use std::sync::Arc;
 
@@ -21,10 +21,12 @@ pub(super) fn instance_id(given: Option<&StrBytes>) -> Option<InstanceId> {
     given.map(|given| InstanceId::new(given.as_str()))
 }
 
+/// What a request says about its sender: its member id, its static instance id and its generation.
 pub(super) fn claim(member: &StrBytes, instance: Option<&StrBytes>, generation: i32) -> MemberClaim {
     MemberClaim { member: member_id(member), instance: instance_id(instance), generation: Generation(generation) }
 }
 
+/// Copies any other text of a request into the coordinator's string type.
 pub(super) fn word(given: &StrBytes) -> Arc<str> {
     given.as_str().into()
 }

@@ -44,6 +44,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: MetadataRe
         }
     };
     let mut cluster = Cluster::seen_from(broker, &caller.arrival);
+    // Several clients send requests to any listed broker and do not retry. They get only brokers that are known to
+    // work.
     cluster.select_brokers(broker, caller);
     let brokers = cluster.brokers.into_iter().map(|node| {
         MetadataResponseBroker::default()
@@ -141,7 +143,8 @@ fn unknown(error: ErrorCode, name: Option<TopicName>) -> MetadataResponseTopic {
         .with_topic_authorized_operations(OPERATIONS_NOT_ASKED)
 }
 
-/// All topics of a response use the same `cluster`, so that they name the same leader of the main shard.
+/// All topics of a response use the same `cluster`, so that they name the same leader of the *main shard*, the
+/// replicated log that all members have.
 fn describe(
     broker: &Broker,
     cluster: &Cluster,
@@ -152,6 +155,8 @@ fn describe(
     // KafkaJS loses records if its partitions have several leaders, so it is told that one member leads all of them.
     let has_single_leader = sees_single_leader(broker.shards.of_whole_request(), caller, ApiKey::Metadata);
     let partition = |id: PartitionId| {
+        // *Standbys*, the members in a second region, are listed as replicas, because the Java client fetches only from
+        // replicas.
         let mut brokers = cluster.partition_with_standbys(id);
         if has_single_leader {
             brokers.leader = cluster.leader.node;
@@ -173,6 +178,8 @@ fn describe(
         .with_topic_authorized_operations(operations)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -2,6 +2,9 @@
 //!
 //! The offsets are validated one by one. The group coordinator then checks that the sender is still a member, and
 //! writes the valid ones to the log together.
+//!
+//! `sort` checks the rights, and separates the valid offsets from the errors. `outcomes.after` merges these errors with
+//! the result of the commit.
 
 use daybook_command::CommitOffsets;
 use daybook_groups::{Generation, InstanceId, MemberClaim, MemberId};
@@ -59,6 +62,8 @@ fn response((topic, partitions): TopicOutcomes) -> OffsetCommitResponseTopic {
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

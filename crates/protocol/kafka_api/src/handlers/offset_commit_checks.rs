@@ -64,8 +64,10 @@ fn to_commit(broker: &Broker, partition: PartitionId, asked: AskedOffset) -> Res
         return Err(ErrorCode::OffsetMetadataTooLarge);
     }
 
-    // A consumer can commit records that a restore or a promotion has lost. New records have those offsets now, and the
-    // next owner of the partition would skip them. An epoch of -1 means that the client does not know it.
+    // A restore from a backup, or the takeover by a second region, can lose records that a consumer has read. New
+    // records have those offsets now, and would be skipped if the consumer committed them. So the offset is lowered to
+    // `lost_from`, where the lost records of its leader epoch began. For example, if the records from offset 90 on were
+    // lost, a commit of 100 with the old epoch stores 90. An epoch of -1 means that the client does not know it.
     let leader_epoch = asked.leader_epoch;
     let lost_from = broker.shards.of_topic(partition.topic).end_of_lost_epoch(partition, LeaderEpoch(leader_epoch));
     let offset = match lost_from {

@@ -14,6 +14,7 @@ use crate::wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName
 /// The result for each partition of the request, by topic.
 type Outcomes = Vec<(TopicName, Vec<(i32, Result<PartitionId, ErrorCode>)>)>;
 
+/// The dispatcher has already checked the right DELETE on the group.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let group = group_id(&request.group_id);
     let outcomes = match sort(broker, caller, &group, request) {
@@ -85,6 +86,8 @@ fn topic((name, partitions): (TopicName, Vec<Found>)) -> OffsetDeleteResponseTop
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

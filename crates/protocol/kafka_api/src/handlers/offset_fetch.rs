@@ -33,7 +33,8 @@ const BY_ID_FROM: i16 = 10;
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
-    // Old offsets would make a consumer process records twice, so even a leader confirms that it still leads.
+    // Old offsets would make a consumer process records twice, so `catch_up` first waits for all acknowledged writes.
+    // For that, even a leader confirms that it still leads.
     let stale = broker.shards.of_whole_request().catch_up().await.err().map(|_| ErrorCode::NotCoordinator);
     let refusal = |group: &str| caller.check(Operation::Describe, Resource::group(group)).err().or(stale);
     if caller.version >= BATCHED_FROM {
@@ -206,6 +207,8 @@ fn as_of_one_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic
     OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions)
 }
 
+/// The fields of the request in wire order, each with its versions and its encoding. The request is checked against
+/// this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -71,6 +71,8 @@ fn end(
     Ok((asked.leader_epoch, lost_from.map_or(end, |offset| offset.0)))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

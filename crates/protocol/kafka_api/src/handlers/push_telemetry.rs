@@ -26,6 +26,8 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: PushTeleme
     PushTelemetryResponse::default().with_error_code(error_code::code(judged.err()))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

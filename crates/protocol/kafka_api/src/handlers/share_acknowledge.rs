@@ -1,5 +1,7 @@
 //! Handles Kafka's ShareAcknowledge request (KIP-932). With it, a member of a share group accepts, releases or rejects
 //! the records that it has fetched, without fetching more. The response is sent when the result is stored in the log.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
 
 use std::collections::HashMap;
 
@@ -15,6 +17,7 @@ use crate::wire::messages::share_acknowledge_response::{PartitionData, ShareAckn
 use crate::wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use crate::wire::text;
 
+/// The epoch with which a client closes its share session.
 const EPOCH_FINAL: i32 = -1;
 
 pub(super) async fn handle(
@@ -93,6 +96,8 @@ fn refused(error: &ShareError) -> ShareAcknowledgeResponse {
         .with_error_message(Some(text(error.to_string())))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

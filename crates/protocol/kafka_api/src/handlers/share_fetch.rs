@@ -3,6 +3,8 @@
 //! The request can first acknowledge records that the member has received earlier. It then *acquires* available
 //! records, which locks them for this member for a limited time. If there are none, it waits. `daybook_queues` keeps
 //! the locks, and this file converts the messages and checks the rights.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
 
 mod encode;
 
@@ -23,6 +25,7 @@ use crate::quota::Measure;
 use crate::request_error::RequestError;
 use crate::wire::messages::ShareFetchRequest;
 
+/// The epochs with which a client opens and closes its *share session*, which remembers its partitions.
 const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
 /// `share.acquire.mode=record_limit`: no more records are acquired than the client asks for (KIP-1206).
@@ -193,6 +196,8 @@ fn add_fetched(broker: &SharedBroker, reported: &mut SharePartitionResponse, fet
     reported.acquired = fetched.acquired;
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

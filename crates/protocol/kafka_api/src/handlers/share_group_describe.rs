@@ -1,5 +1,8 @@
 //! Handles Kafka's ShareGroupDescribe request, with which tools show the state and the members of share groups
 //! (KIP-932). A group that has stored progress but no members is reported as `Empty`.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
+//! `broker.share()` is their coordinator, and fails unless this node is the leader.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -85,6 +88,8 @@ fn member(catalog: &Catalog, info: &MemberInfo) -> Member {
         .with_assignment(assignment)
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always("group_ids", List(&Text)), always("include_authorized_operations", Fixed(1))]

@@ -1,6 +1,9 @@
 //! Handles Kafka's ShareGroupHeartbeat request (KIP-932), with which a consumer joins a share group, stays in it or
 //! leaves it. The response names the partitions from which it should fetch. A name that another kind of group already
 //! uses is refused.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
+//! `broker.share()` is their coordinator, and fails unless this node is the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +20,11 @@ use crate::wire::messages::share_group_heartbeat_response::{self, TopicPartition
 use crate::wire::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::wire::{text, uuid};
 
+/// The member epochs with which a client joins and leaves.
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(
     broker: &Broker,
     caller: &Caller,
@@ -95,6 +100,8 @@ fn assignment(assignment: &Assignment) -> share_group_heartbeat_response::Assign
     share_group_heartbeat_response::Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

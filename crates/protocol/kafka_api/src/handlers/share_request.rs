@@ -1,4 +1,6 @@
 //! Shared by ShareFetch and ShareAcknowledge: the member's identity and its acknowledgements.
+//!
+//! In a *share group*, the members read partitions together as a queue, and acknowledge single records.
 
 use daybook_auth::{Operation, Resource};
 use daybook_queues::share_group::core::{AckError, AcknowledgeType, Acknowledgement};
@@ -11,6 +13,7 @@ use crate::error_code::{self, ErrorCode};
 use crate::wire::StrBytes;
 use crate::wire::messages;
 
+/// The acknowledgement type that extends the lock on a record (KIP-1222).
 const RENEW: i8 = 4;
 
 /// The group and member of a request, in which both may be null. Checks READ on the group.
@@ -71,7 +74,8 @@ pub(super) fn code_of(broker: &Broker, partition: PartitionId, error: &ShareErro
     }
 }
 
-/// The layout of the acknowledgements for one partition.
+/// The fields of the acknowledgements for one partition, in wire order. Requests are checked against these before they
+/// are decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const ACKNOWLEDGEMENT_BATCHES: crate::layout::Kind = {
     use crate::layout::*;
     List(&Struct(&[

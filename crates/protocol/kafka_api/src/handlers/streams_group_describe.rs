@@ -129,6 +129,8 @@ fn topic_name(name: &Arc<str>) -> TopicName {
     TopicName(text(&**name))
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -29,9 +29,11 @@ use crate::wire::text;
 
 mod request;
 
+// The fields of the request, by which its lengths are validated before it is decoded.
 pub(super) use request::LAYOUT;
 use request::{Request, convert};
 
+/// Kafka's codes for the statuses in a response.
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 const MISSING_INTERNAL_TOPICS: i8 = 3;

@@ -16,6 +16,7 @@ use crate::wire::text;
 /// From here on the member must say which protocol it believes was chosen (KIP-559).
 const PROTOCOL_NAMED_VERSION: i16 = 5;
 
+/// The dispatcher has already checked the right READ on the group.
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: SyncGroupRequest) -> SyncGroupResponse {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if caller.version >= PROTOCOL_NAMED_VERSION && !names_protocol {
@@ -54,6 +55,8 @@ fn refusal(error: GroupError) -> SyncGroupResponse {
         .with_assignment(Bytes::new())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -3,6 +3,9 @@
 //! After a handler has validated its request, this file proposes the commands, writes the audit records, and returns a
 //! result for each topic. A very large request is split over several entries of the log, so that other writers need not
 //! wait for all of it. The automatic creation of topics is here too.
+//!
+//! To *propose* a command is to submit it to the replicated log, and *apply* is the step that executes it. An *event
+//! topic* (`settings.streams`) is one whose records are events of the event store.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -27,7 +27,9 @@ pub(super) fn producer(
     }
 }
 
-/// Proposes one step of a transaction and waits until it is decided.
+/// Proposes one step of a transaction and waits until it is decided. `leading` keeps a follower from forwarding it: a
+/// forwarded step could be applied after the client has retried it at the new leader, and would then join the client's
+/// next transaction.
 pub(super) async fn apply<T>(
     shard: &ShardHandle,
     caller: &Caller,
@@ -53,7 +55,8 @@ pub(super) fn fenced_since(first_version: i16, version: i16) -> impl Fn(ErrorCod
     }
 }
 
-/// Whether the id is one of those by which apply recognizes a source or SQL.
+/// Whether the id has a prefix that the server uses for its own transactions: those of SQL, and those of *sources*,
+/// which import data from other systems.
 pub(super) fn is_reserved(id: &str) -> bool {
     [SOURCE_TRANSACTION_PREFIX, SQL_TRANSACTION_PREFIX].iter().any(|prefix| id.starts_with(prefix))
 }

@@ -3,6 +3,10 @@
 //!
 //! They take effect only when the transaction commits. So an application can store its results and its progress
 //! atomically. The group coordinator checks that the consumer is still a member, and apply checks the producer.
+//!
+//! *Apply* is the step that executes an entry of the replicated log. `sort` checks the rights, and separates the valid
+//! offsets from the errors. Before KIP-890, `seen` is the log position of this connection's previous transactional
+//! answer, by which apply recognizes and refuses a delayed copy of an earlier request.
 
 use daybook_command::{CommitOffsets, CommitOffsetsInTransaction};
 use daybook_groups::{Generation, GroupError, InstanceId, MemberClaim, MemberId};
@@ -98,6 +102,8 @@ fn response((topic, partitions): TopicOutcomes) -> TxnOffsetCommitResponseTopic 
         .with_partitions(partitions.into_iter().map(partition).collect())
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -14,6 +14,7 @@ use crate::wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 /// Before this version, a successful response lists the features.
 const WITHOUT_RESULTS_FROM: i16 = 2;
 
+/// The dispatcher has already checked the right ALTER on the cluster.
 pub(super) async fn handle(
     _broker: &Broker,
     caller: &Caller,
@@ -41,6 +42,8 @@ fn check(asked: &FeatureUpdateKey) -> Result<(), Refusal> {
     }
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[

@@ -63,6 +63,7 @@ async fn abort(
     let producer = ProducerId(marker.producer_id.0);
     let epoch =
         ProducerEpoch(marker.producer_epoch.saturating_sub(i16::from(marker.transaction_version >= NEXT_EPOCH_FROM)));
+    // This command makes the log abort the producer's open transaction, although the producer has not asked for that.
     let command = SweepTransaction::Hanging { partition, producer, epoch };
     // Clients send this to the partition's leader, so it may have to be forwarded.
     let aborted = match broker.shards.of_topic(partition.topic).propose(command).await {
@@ -76,6 +77,8 @@ async fn abort(
     })
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(super) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     &[always(

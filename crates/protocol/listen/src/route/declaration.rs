@@ -38,9 +38,10 @@ pub struct Route {
     /// The action that the listener records in the audit topic.
     pub action: Option<&'static str>,
     pub needs_leader: bool,
-    /// Shows or repairs the cluster, so it is served even when the time for stale reads has ended.
+    /// Shows or repairs the cluster, so it is served even by a node that has been without a leader for too long to
+    /// serve other reads.
     pub is_for_operators: bool,
-    /// Web pages need it, so the listener for end users serves it too.
+    /// Web pages need it, so the listener for *end users*, the customers of an application, serves it too.
     pub is_for_end_users: bool,
     /// Part of Confluent's API, which ignores unknown parameters and has its own error documents.
     pub is_registry: bool,

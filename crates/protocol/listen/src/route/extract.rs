@@ -3,6 +3,9 @@
 //!
 //! They replace axum's own extractors, which report errors as plain text. These report them as problem documents (RFC
 //! 9457), like all other errors of the API.
+//!
+//! A body reserves its memory in `UPLOADS`, a budget that is counted for each user, as its bytes arrive. `run_sized`
+//! keeps the parsing of a large body from delaying other connections.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! That call carries many appends, so the failure of one must not end it. The error is instead a `Status` inside the
 //! response for that append, with a detail message by whose type clients recognize the cause.
+//!
+//! A *soft-deleted* stream can be written again, and a *tombstoned* one is deleted permanently. A `ProposeError` is a
+//! failure to write to the replicated log. With `Unknown`, the write may still have been applied.
 
 use daybook_event_store::{AppendError, Conflict, Expected, ProposeError, StreamName};
 use prost::Message;

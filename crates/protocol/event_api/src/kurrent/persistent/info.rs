@@ -1,5 +1,10 @@
 //! Converts the statistics of a persistent subscription, such as its checkpoint, its consumers and its number of parked
 //! events, into the message that KurrentDB's calls `GetInfo` and `List` return.
+//!
+//! A persistent subscription is a work queue that a *group* of consumers shares. Its `definition` is its source, its
+//! group's name and its settings. An event is *parked* when it is set aside, because a consumer asked for that or it
+//! was retried too often. If the source is `$all` (`counts_in_all`), its numbers are positions among all events, which
+//! start at 0 in the store and at 1 for clients.
 
 use daybook_queues::persistent_subscription::{Connection, Info, Rate, StartFrom};
 

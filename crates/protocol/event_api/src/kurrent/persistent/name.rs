@@ -2,6 +2,10 @@
 //!
 //! A subscription is named by its stream, or `$all`, and its group. Each call has its own generated message type for
 //! this, so each needs its own function.
+//!
+//! A persistent subscription is a work queue, and the *group* is the name under which its consumers share it. An event
+//! is *parked* when it is set aside, because a consumer asked for that or it was retried too often. The calls that
+//! replay or truncate these events can also limit their number.
 
 use daybook_queues::persistent_subscription::{ALL, SubscriptionName};
 use tonic::Status;

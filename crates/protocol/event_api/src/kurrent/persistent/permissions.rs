@@ -3,6 +3,10 @@
 //!
 //! A group reads as the node, because its consumers can be different users. So a call needs a permission on the group's name
 //! and READ on its source, and every delivery is checked for its consumer.
+//!
+//! An `EventScope` says which events a right is checked for: all, a stream, one event, or a *category* (the streams
+//! whose names have the same part before the first hyphen). A store without a caller is not restricted. A *link* is an
+//! event that refers to another event.
 
 use daybook_auth::{Denied, Identity, Operation, Resource};
 use daybook_event_store::{EventScope, EventStore, StreamName};
@@ -49,6 +53,8 @@ impl Permissions {
     /// The item as this consumer may see it. An event that it may not read fails the call, because skipping the event would
     /// lose it for the whole group. A link to such an event stays unresolved, because any writer can add one.
     pub fn readable(&self, mut item: Item, name: &SubscriptionName) -> Result<Item, Status> {
+        // The group's own stream of *parked* (set aside) events also consists of links. For such a link, the event
+        // itself is checked.
         let written_link = item.link.as_ref().filter(|link| link.stream != name.parked_stream().ok());
         if written_link.is_some() {
             item.event.take_if(|event| !self.0.allows(Operation::Read, EventScope::Event(event)));

@@ -1,7 +1,12 @@
 //! Serves one consumer of a persistent subscription over KurrentDB's gRPC call `Read`. The call stays open: the server
-//! sends events, and the client *settles* each by acknowledging it or asking for a retry.
+//! sends events, and the client *settles* each by acknowledging it (*ack*), or with a *nack*, whose action is to retry
+//! it, park it (set it aside), skip it, or stop.
 //!
 //! Clients settle events by id. Ids may repeat in `$all`; then the oldest that the consumer holds is meant.
+//!
+//! A persistent subscription is a work queue, whose consumers form a *group*. A consumer's *slots* are the number of
+//! unsettled events that it may hold. An `Item` is an event, a *link* (an event that refers to another one), or both.
+//! An event is *hidden* if its stream was deleted or truncated.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -127,7 +132,8 @@ impl Session {
     /// A client that closes its request stream can no longer acknowledge, so it leaves and its events go to other
     /// consumers.
     async fn listen(&self, mut requests: Streaming<ReadReq>) -> Result<(), End> {
-        // The connection is closed or the call was cancelled, so no status can be sent.
+        // An error from `message` means that the connection is closed or the call was cancelled. No status can be sent
+        // then.
         while let Some(request) = requests.message().await.map_err(|_| ClientDisconnected)? {
             match request.content {
                 Some(ParsedRead::Ack(ack)) => {

@@ -1,5 +1,8 @@
 //! Converts the errors of persistent subscriptions into gRPC statuses. KurrentDB's clients recognize an error by its
 //! code, by the metadata `exception`, and in one case by its text. So all three must be as in KurrentDB.
+//!
+//! A persistent subscription is a work queue. It is named by its *source* (a stream, or `$all`) and by the *group* of
+//! consumers that share it.
 
 use daybook_queues::persistent_subscription::{Ended, JoinError, ManageError, SubscriptionName};
 use tonic::{Code, Status};

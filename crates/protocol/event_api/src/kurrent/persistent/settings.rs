@@ -3,6 +3,10 @@
 //!
 //! Older and newer clients put the same setting into different fields, and some give times in ticks of 100 ns. Both
 //! forms are accepted.
+//!
+//! A persistent subscription is a work queue that a named *group* of consumers shares. Its *source* is one stream, the
+//! events of a category or type, or all events (`$all`). `Source::named` chooses by the name. `commit_position`
+//! converts between the store's *positions*, which number all events from 0, and the client's, which start at 1.
 
 use daybook_queues::persistent_subscription::{
     ConsumerStrategy, Definition, FilterText, Settings, Source, StartFrom, SubscriptionName,

@@ -3,6 +3,10 @@
 //! A key or a value is given as text or base64, or as JSON to be encoded with a registered schema. The records are then
 //! passed to the Kafka handler, as from a producer with `acks=all`. So there is one batch for each partition, which is
 //! accepted or refused as a whole.
+//!
+//! The `token` in the response names the log entry up to which this node has applied, so a read on any node can wait
+//! for these records. A *subject* is a named list of schemas in the registry. `in_turn` runs the encoding on one of a
+//! limited number of threads.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};

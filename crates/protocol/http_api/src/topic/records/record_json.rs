@@ -3,6 +3,10 @@
 //! Keys and values can be any bytes. Each is shown with its format: JSON, text, Avro or Protobuf (decoded with its
 //! registered schema), or binary. Decoded data is returned as a string, so that the client's JSON parser does not round
 //! its numbers.
+//!
+//! `split_prefix` takes the schema id from the start of a key or value, where a serializer puts it. `codecs.get`
+//! returns the decoder for that id, or `None` if it is not registered. `Found` is a record, or the placeholder for a
+//! batch that cannot be decoded (`invalid`).
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

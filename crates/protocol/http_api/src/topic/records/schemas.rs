@@ -2,6 +2,9 @@
 //!
 //! Decoding reveals the field names of a schema, and any producer can write any schema id. So, as in the registry
 //! itself, the client needs READ on a subject that has the schema.
+//!
+//! A *subject* is a named list of versions of a schema. A *codec* is a parsed schema, which converts between its binary
+//! format and JSON.
 
 use std::collections::HashMap;
 

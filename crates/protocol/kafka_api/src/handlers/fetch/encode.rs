@@ -50,6 +50,7 @@ pub(super) fn encode(
     session_id: i32,
     reported: Vec<ReportedPartition<'_>>,
 ) -> Answer {
+    // After an error about leadership, `hints` names the partition's current leader and collects its address (KIP-951).
     let mut hints = LeaderHints::new(broker, arrival);
     let mut out = head(version, correlation_id, 0, None, session_id, topics(&reported));
     let mut pieces = Vec::new();

@@ -48,7 +48,10 @@ pub(super) async fn targets(
         return targets;
     }
 
-    // OFFSET_OUT_OF_RANGE resets the consumer, so first confirm that no other member has those records.
+    // OFFSET_OUT_OF_RANGE resets the consumer, so first confirm that no other member has those records. `catch_up`
+    // waits until this member has applied all acknowledged writes. It is also needed before any refusal by a member
+    // that leads data shards but follows the main shard (`can_lead_behind`), because the client can know of a newer
+    // topic, leader or access rule.
     let is_behind = can_lead_behind(main);
     let is_doubtful = |target: &Target| match target.partition {
         Ok(id) => main.partition(id).is_some_and(|ends| target.from > ends.end_offset),
@@ -108,7 +111,8 @@ fn find(main: &ShardHandle, caller: &Caller, rack: &str, partitions: &[(Partitio
     targets
 }
 
-/// A follower serves only clients that name a rack, and only while it is in sync. A standby can be behind.
+/// A follower serves only clients that name a rack, and only while it is in sync. A standby can be behind. The
+/// read-only server of `daybook restore --follow` (`follows_bucket`) serves every client.
 fn serves_spread(main: &ShardHandle, id: PartitionId, rack: &str) -> bool {
     main.leads_partition(id).is_ok()
         || (main.own_role() == NodeRole::Standby && (!rack.is_empty() || main.serves_without_leader()))

@@ -8,6 +8,9 @@
 //! In an *event topic* (`settings.streams`), each record is an event of the stream that its key names. [`Facts`] are
 //! the parts of such a record that are indexed: its stream, its tags and its expected version. The *stage* says how far
 //! the write must have come before the producer is answered.
+//!
+//! *Apply* is the step that executes the entries of the log, one at a time. The *index store* is the key-value store in
+//! which it indexes events.
 
 use std::collections::HashSet;
 

@@ -3,6 +3,10 @@
 //! A thread of the listener serves many connections, and a small compressed batch can expand to many megabytes. So a
 //! batch is checked on that thread only within a budget of expanded bytes. If it needs more, it is checked on one of
 //! the threads for decoding.
+//!
+//! That budget is `INLINE_BYTES_MAX`. `check` fails with `MessageTooLarge` if a batch expands beyond its last argument,
+//! and the batch is then checked again on another thread. An *event topic* is one whose records are events of the event
+//! store.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -6,6 +6,9 @@
 //!
 //! A *data shard* is a Raft group on three members, and the *main shard* is the log that all members have. The leader
 //! of a data shard has a [`Stager`], which takes the batches.
+//!
+//! An *LSN* is the number of an entry in the main shard's log. `catch_up` waits until this member has applied every
+//! write that the cluster has acknowledged.
 
 use bytes::Bytes;
 use daybook_command::{AppendRefusal, Appended, ProposeError, StageBatch, StagedTransaction};

@@ -15,7 +15,8 @@ use daybook_record::event::{Facts, STANDALONE_TOPIC, StreamName, is_shared_topic
 use super::check::Refusal;
 use crate::error_code::ErrorCode;
 
-/// Whether [`authorize`] may read the index store.
+/// Whether [`authorize`] may read from the disk. It can have to look up whether a key is the name of a *standalone*
+/// stream, which has no category and is stored in the topic `_standalone`.
 pub(super) fn can_block(producer: &Identity, catalog: &Catalog, topic: &Topic) -> bool {
     topic.settings.streams && catalog.topic(STANDALONE_TOPIC).is_some() && !producer.is_administrator()
 }

@@ -44,6 +44,7 @@ pub(super) fn encode(
     lock_ms: u64,
     mut reported: IndexMap<PartitionId, SharePartitionResponse>,
 ) -> Answer {
+    // After an error about leadership, `hints` names the partition's current leader and collects its address (KIP-951).
     let mut hints = LeaderHints::new(broker, arrival);
     // Group the partitions by topic; the stable sort preserves their order.
     reported.sort_by(|one, _, other, _| one.topic.cmp(&other.topic));

@@ -114,6 +114,8 @@ fn pairs(given: &[message::KeyValue]) -> BTreeMap<Arc<str>, Arc<str>> {
     given.iter().map(|pair| (word(&pair.key), word(&pair.value))).collect()
 }
 
+/// The fields of the request in wire order, each with its versions (`always` means all) and its encoding. The request
+/// is checked against this before it is decoded, so that a false list length cannot cause a huge allocation.
 pub(crate) const LAYOUT: crate::layout::Layout = {
     use crate::layout::*;
     const NAME: Kind = TextUpTo(NAME_BYTES_MAX);
