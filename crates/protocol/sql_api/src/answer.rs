@@ -3,6 +3,10 @@
 //!
 //! The simple query protocol sends all rows at once. In the extended protocol, the client fetches rows from a *portal*,
 //! so only the other kinds of results are handled here.
+//!
+//! `Answer::Changes` is the result of `SUBSCRIBE`, which is sent like that of a `SELECT`. `guard` wraps each wait for
+//! the engine or for the client, and ends it if the statement is cancelled, the client disconnects, or the server
+//! stops.
 
 use daybook_session::{Answer, RowsTag, SqlError};
 use daybook_text::sqlstate;

@@ -1,5 +1,9 @@
 //! Handles `COPY … FROM STDIN` for a PostgreSQL client: receives the rows in `CopyData` messages, and splits them into
 //! batches of columns. A message can end inside a row.
+//!
+//! The session gets each batch through `copy_rows`, and `finish_copy` completes the statement. `copy.located` adds the
+//! place in the input to the error of a row. `guard` wraps each wait for the engine or for the client, and ends it if
+//! the statement is cancelled, the client disconnects, or the server stops.
 
 mod binary;
 mod lines;

@@ -1,5 +1,8 @@
 //! Sends the result of `COPY … TO STDOUT` to a PostgreSQL client, as a sequence of `CopyData` messages. The rows are
 //! written as lines of text or CSV, in PostgreSQL's binary format, or as one Parquet file.
+//!
+//! `guard` wraps each wait for the engine or for the client, and ends it if the statement is cancelled, the client
+//! disconnects, or the server stops.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use datafusion::arrow::datatypes::SchemaRef;

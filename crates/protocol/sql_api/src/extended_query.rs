@@ -3,6 +3,9 @@
 //! `Parse` creates a *prepared statement* from a text. `Bind` adds the values of its parameters, which gives a
 //! *portal*. `Execute` runs the portal, and returns all or some of its rows. `Describe` reports the types of parameters
 //! and columns, and `Close` frees a statement or a portal.
+//!
+//! `guard` wraps each wait for the engine or for the client, and ends it if the statement is cancelled, the client
+//! disconnects, or the server stops. `Answer::Changes` is the result of `SUBSCRIBE`, whose rows continue to arrive.
 
 use std::sync::Arc;
 
@@ -92,6 +95,7 @@ where
             parameter::decode(bound, &wanted.data_type, time_zone)
         });
         let bytes = message.parameters.iter().flatten().map(|value| value.len()).sum();
+        // The values are decoded only now, after their size was checked against the limit of the user.
         let parameters = self.session.accept_parameters(bytes, parameters)?;
         self.portals.insert(portal_name, Portal { prepared, parameters, formats, state: PortalState::Ready });
         self.output.push(&PgWireBackendMessage::BindComplete(BindComplete::new()))

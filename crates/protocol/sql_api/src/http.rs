@@ -3,6 +3,9 @@
 //! The node forwards these requests to the SQL process, its child process for queries, where this code runs. Each
 //! request gets its own session with the rights of its client, and that session ends if the client disconnects. This
 //! file declares the routes, and has what their handlers in `http/` share.
+//!
+//! Each route declares its permission. With `ByHandler`, the handler checks the rights, and the text describes them for
+//! the OpenAPI document.
 
 mod catalog;
 mod parameters;
@@ -128,6 +131,8 @@ async fn collect_rows<T: DeserializeOwned>(session: &mut Session, statement: &st
     Ok(all)
 }
 
+/// Applies the options of a request to its session. `token` is not a credential, but the log position that an earlier
+/// write has returned. The statements of the session wait until that write is visible.
 async fn configure(session: &mut Session, token: &Option<String>, time_zone: &Option<String>) -> Result<(), SqlError> {
     for (setting, value) in [("daybook.token", token), ("TimeZone", time_zone)] {
         if let Some(value) = value {

@@ -2,6 +2,9 @@
 //!
 //! A client sends these values for `$1`, `$2` and so on in a `Bind` message. Each is decoded as its PostgreSQL type,
 //! and then converted to the Arrow type that the statement expects.
+//!
+//! `daybook_value::NUMERIC` is the engine's own type for numbers of any size. It is stored as bytes, so that each value
+//! has its own scale, which Arrow's decimals do not allow.
 
 mod array;
 mod binary;

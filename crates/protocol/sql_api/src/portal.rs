@@ -2,6 +2,9 @@
 //!
 //! A client can ask for a limited number of rows, and for more later. PostgreSQL calls such a statement a *portal*.
 //! [`Rows`] therefore keeps the stream of results and the position in its current batch between the requests.
+//!
+//! `guard` wraps each wait for the engine or for the client, and ends it if the statement is cancelled, the client
+//! disconnects, or the server stops.
 
 use std::fmt;
 

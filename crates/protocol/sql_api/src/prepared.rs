@@ -49,7 +49,7 @@ pub enum PortalState {
     Running(Rows),
     /// All rows were fetched.
     Exhausted(Rows),
-    /// It was a statement without rows.
+    /// It was a statement without rows, or it has failed. It cannot run again.
     Done,
 }
 

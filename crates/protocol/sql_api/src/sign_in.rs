@@ -1,4 +1,12 @@
-//! Signs a client in with its certificate, with a token, or with SCRAM-SHA-256 (PostgreSQL's documentation, "SASL Authentication").
+//! Authenticates a client of the PostgreSQL port. The user name in its startup packet selects the method, and the first
+//! one that applies is used:
+//!
+//! 1. A client certificate for that user is enough.
+//! 2. The client is anonymous if it gives the name of the anonymous user, or if the server is *open*: it has no users
+//!    yet, and lets every client do everything.
+//! 3. The user `token` sends a secret in clear text: a JWT, an API token of this server (`dbk_…`), or a password. This
+//!    is offered only with TLS or on loopback.
+//! 4. All others use SCRAM-SHA-256 (PostgreSQL's documentation, "SASL Authentication").
 
 use bytes::BytesMut;
 use daybook_auth::{Access, ChannelBinding, Identity, Origin, ScramMechanism, SignInError};
@@ -39,6 +47,7 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     // The protocol always has a user name. Admitting every unknown name instead would reveal which users exist.
     let anonymous = access.anonymous(from);
     if access.is_open() || user == anonymous.name() {
+        // This fails, and records the refusal, if anonymous clients are not allowed.
         anonymous.admit().map_err(refused)?;
         return Ok(anonymous);
     }
@@ -47,6 +56,8 @@ pub async fn sign_in<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         let secret = response.strip_suffix(b"\0").and_then(|secret| std::str::from_utf8(secret).ok());
         let secret = secret.ok_or_else(|| End::protocol("malformed password message"))?;
         let identity = sign_in_token(access, from, secret).await.map_err(refused)?;
+        // A JWT can limit its holder to a list of SQL texts. Only the HTTP routes enforce that, so such a JWT is
+        // refused here.
         listed_statements::authorize_connection(&identity)?;
         return Ok(identity);
     }

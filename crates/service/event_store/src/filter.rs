@@ -2,6 +2,9 @@
 //!
 //! A read of a category or of an event type is such a read with a [`Filter`]. An event is *hidden* if its stream was
 //! deleted or truncated, but its record has not been removed yet.
+//!
+//! A *category* is the streams whose names have the same prefix, such as `order` for `order-17`. `passes` sees only the
+//! event, so it does not check whether that is hidden.
 
 use daybook_record::event::StreamName;
 use regex::Regex;

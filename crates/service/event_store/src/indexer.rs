@@ -5,6 +5,10 @@
 //!
 //! The records pass through the log again as `IndexRecords`, so that every member indexes them at the same LSN. After a
 //! restart, indexing resumes where it stopped.
+//!
+//! An *event topic* is one whose records can also be read as events of streams. *Apply* is the step in which every
+//! member executes the commands of the log. For each partition that is not indexed yet, `pending` has the next offset.
+//! A command covers the offsets `from..to`, and one with an empty `batch` skips them.
 
 use std::time::Duration;
 

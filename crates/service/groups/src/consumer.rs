@@ -24,6 +24,10 @@
 //!   static member leaves temporarily.
 //! - Every member has a session timer. A member that must release partitions also has a rebalance timer, unless it uses
 //!   the classic protocol.
+//!
+//! A member is `Unrevoked` while it must still give up partitions, and `Unreleased` while it waits for those that
+//! others hold. To *fence* a member is to remove it after a timeout. `changes` marks the records of the group that must
+//! be written to the log after the event.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

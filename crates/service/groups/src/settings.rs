@@ -1,4 +1,4 @@
-//! Settings and memory limits of the coordinator.
+//! Settings and memory limits of the coordinator of Kafka's groups, which tracks their members and committed offsets.
 
 /// The settings of the group coordinator. Times are in milliseconds. The comments give Kafka's name for a setting, if
 /// it has one.

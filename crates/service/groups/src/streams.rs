@@ -58,6 +58,7 @@ pub(crate) struct StreamsGroup {
     /// Caches which instance of the application has which partitions. It is `None` after a change.
     endpoints: Option<Arc<Endpoints>>,
     timers: Timers<Timer>,
+    /// Marks the records of the group that must be written to the log after the event.
     changes: Changes,
     is_dead: bool,
 }

@@ -2,6 +2,9 @@
 //!
 //! A node asks to join or updates its addresses, and an operator asks for the others with `daybook cluster`. The error
 //! tells the sender whether to repeat the request, which is always safe. `change_members.rs` carries the changes out.
+//!
+//! The leader is that of the main Raft group. A *data shard* is a further Raft group, with the records of some
+//! partitions, and has replicas on some members. A *job* is the move of such a replica, or the removal of a member.
 
 use std::time::Duration;
 

@@ -4,6 +4,11 @@
 //! out the result.
 //!
 //! Invariants: only a learner that has caught up becomes a voter, and the number of voters never shrinks by itself.
+//!
+//! Shard 0 is the main Raft group, which every member of the cluster has. A member is `in_sync` if it answers, and has
+//! all that was applied two election timeouts ago. `voters_of(n)` is how many of `n` members should vote: the largest
+//! odd number up to `n`, with an upper limit. A *draining* member is one whose replicas are moving away before its
+//! removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +20,15 @@ use daybook_types::NodeRole;
 /// The racks of the members that have one.
 pub(crate) type Racks = BTreeMap<MemberId, String>;
 
-/// Two steps, in this order.
+/// A change in two steps: `voters` become the voters, and then the member `remove` is removed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub voters: BTreeSet<MemberId>,
     pub remove: Option<MemberId>,
 }
 
-/// The change that the leader makes by itself, if any.
+/// The change that the leader makes by itself, if any. It replaces a lost member if the number of voters stays the
+/// same. Otherwise it adds voters until there are as many as the members allow.
 pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: Duration) -> Option<Plan> {
     let is_lost = |member: &&MemberStatus| {
         let is_silent = member.role == Role::Voter && member.silent_for.is_some_and(|time| time >= replace_after);

@@ -3,6 +3,9 @@
 //! Some facts are needed before the log is open, or concern only this directory. Examples are the cluster's secret, the
 //! addresses of the other members, and the step that an interrupted join, recovery or promotion has reached. Because of
 //! the secret, only the owner of the file can read it.
+//!
+//! The *member port* is the port on which the members talk to each other. Shard 0 is the main log, which every member
+//! has. A *standby* is a member without a vote in another region.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +33,8 @@ pub struct Remembered {
     pub rejoin_id: Option<String>,
     /// `daybook cluster recover` has begun and not ended.
     pub recovering: bool,
-    /// If the state was found to be different: the member ports of the majority, and the last applied LSN.
+    /// Set if a comparison of hashes has shown that this member's state differs from that of a majority: the member
+    /// ports of that majority, from which it copies a snapshot, and the last applied LSN.
     pub replace_state_from: Vec<String>,
     pub replace_state_at: u64,
     /// The incarnation of an unfinished join, so that a retry gets the same node id.

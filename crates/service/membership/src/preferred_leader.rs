@@ -3,6 +3,10 @@
 //!
 //! An election ignores racks. So a leader in another rack hands over when a voter in the preferred one has been in sync
 //! for some seconds. `shard_placement.rs` does the same for the data shards.
+//!
+//! Shard 0 is the main Raft group of the cluster. The successor must also be healthy, and must not be *draining*, which
+//! means being emptied for its removal. It is *avoided* as a leader if it has failed a check of work that only the
+//! leader does, such as writing to the bucket.
 
 use std::time::Duration;
 

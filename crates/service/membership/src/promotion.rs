@@ -10,6 +10,9 @@
 //! main log, whose entries refer to batches in the *data shards*, and *decide* their offsets. A data shard then
 //! *places* them. A *baseline* summarizes the state that a promotion has kept, so that a returning member can find its
 //! lost writes.
+//!
+//! For each data shard, `order_progress` says what the state of shard 0 expects of it: `at` is the entry that it must
+//! have reached, and `decided` is the number of decisions so far.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -6,6 +6,10 @@
 //!
 //! Shard 0 is the main log, which every member has. A *data shard* is a further Raft group, whose replicas are on the
 //! members that its *plan* names. A *standby* is a member in a second region, which has replicas but no vote.
+//!
+//! `Safety` knows for each shard which replicas vote and are in sync. It begins with what shard 0 has `recorded`, and
+//! `hear` adds the present state of this member's own replicas. `awaits_copies` in the member file means that the
+//! member has joined with an empty directory or has lost a replica, and has not been ready since.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,8 +29,9 @@ pub struct Readiness {
 impl Readiness {
     /// Says what this member still waits for, or `None` if it is ready. `own_replica` describes its replica of a data shard.
     ///
-    /// Once the member was ready, only the failure of one of its own replicas changes that. Otherwise the failure of one
-    /// member could take all others out of the load balancer.
+    /// Once the member was ready, only the failure of one of its own replicas changes that, or having been without a
+    /// leader for so long that it refuses clients. Otherwise the failure of one member could take all others out of the
+    /// load balancer.
     pub fn awaited(
         &self,
         main: &ShardHandle,
@@ -36,6 +41,7 @@ impl Readiness {
         if main.is_outdated() {
             return Some("refusing clients, because it has not been up to date with a leader for too long".to_owned());
         }
+        // A member that serves stale reads after it has lost the primary region must stay ready for them.
         if main.serves_without_leader() {
             return None;
         }

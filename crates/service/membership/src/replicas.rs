@@ -14,6 +14,13 @@
 //!   completed, and no earlier leader can complete another.
 //! - A plan is reported as completed only when its voters are committed. Until then, no replica is deleted.
 //! - A replica gets its vote only when it is in sync.
+//!
+//! A *member* is a node of the cluster, but a `MemberId` is a node with an incarnation, and here names one replica. So
+//! `status.members` are the replicas in the shard's Raft group, and `main.members()` are the members of the cluster. A
+//! replica is *in sync* if it answers its leader, and has all that was applied two election timeouts ago.
+//!
+//! A shard *is formed* once any of its plans was completed. Until then it holds no data, and a new plan founds its Raft
+//! group again. An *abandoned* shard was given up as lost, and has no replicas and no partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -90,8 +97,11 @@ pub fn replica_action(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) 
 }
 
 /// Whether [`replica_action`] needs a read barrier, which makes this member's copy of shard 0 current. The answer is no
-/// only for a standby whose planned replica is newer than the `stored` one. A standby cannot wait for a barrier,
-/// because it applies shard 0 only as far as its replicas have the records. Acting on an old plan is safe for it,
+/// only for a standby whose planned replica is newer than the `stored` one, or that has none stored (`None` sorts
+/// first).
+///
+/// A standby applies an entry of shard 0 only when its own replicas have the records to which that entry refers.
+/// Without the planned replica, it could therefore wait forever for the barrier. Acting on an old plan is safe for it,
 /// because the new replica has no vote, and replaces only an older incarnation.
 pub fn needs_current_plan(info: &ShardInfo, node: NodeId, stored: Option<MemberId>) -> bool {
     standby_on(info, node) <= stored
@@ -116,7 +126,8 @@ pub async fn ask_for_new_copy(main: &ShardHandle, shard: ShardId, node: NodeId) 
     Ok(())
 }
 
-/// Whether a leader has reported a majority in sync that does not include `node`.
+/// Whether the shard has data, and a leader has reported a majority in sync that does not include `node`. Only then may
+/// `node` give up its place in the plan.
 fn works_without(info: &ShardInfo, node: NodeId) -> bool {
     let works =
         |report: &ReportShard| !report.in_sync.contains(&node) && 2 * report.in_sync.len() > report.voters.len();
@@ -243,7 +254,8 @@ impl DataLeader {
         self.main.propose(report).await?.map_err(|refusal| ChangeError::Retry(refusal.to_string()))
     }
 
-    /// Also copies changed addresses from shard 0.
+    /// Adds the planned replicas and standbys that the Raft group does not have yet. Also copies changed addresses from
+    /// shard 0, unless the leader is the only replica of the group.
     async fn add_learners(&self, status: &ShardStatus, info: &ShardInfo) -> Result<(), ChangeError> {
         let mut must_purge = info.is_formed;
         for host in self.main.members() {

@@ -79,7 +79,8 @@ fn down_shards(
     Some(down)
 }
 
-/// The members whose majority the shard needs. For a shard that is forming, these are the planned ones.
+/// The members whose majority the shard needs. These are the voters that its leader has last reported. A new shard is
+/// not *formed* until it has all its planned (`wanted`) replicas for the first time, and until then those count.
 fn voters(info: &ShardInfo) -> Vec<NodeId> {
     match info.report.as_ref().filter(|_| info.is_formed) {
         Some(report) => report.voters.clone(),

@@ -57,6 +57,7 @@ impl Switchover {
             return Ok(SwitchoverCheck { standbys: Vec::new(), required: BTreeMap::new() });
         }
 
+        // A job moves replicas, and a data shard is not formed until its first replicas are complete.
         let is_copying = map.jobs.running().next().is_some();
         if is_copying || !former.is_empty() || map.active().any(|(_, info)| !info.is_formed) {
             return Err(Refused(Refusal::Moving));
@@ -65,6 +66,7 @@ impl Switchover {
             return Err(Refused(Refusal::FewStandbys { region, standbys: standbys.len() }));
         }
 
+        // A standby needs each data shard up to the last entry to which shard 0 refers.
         let ordered = |id| main.order_progress(id).map_or(Lsn(0), |progress| progress.borrow().at);
         let required = map.active().map(|(id, _)| (id, ordered(id))).chain([(main.id(), main.applied())]).collect();
         Ok(SwitchoverCheck { standbys, required })

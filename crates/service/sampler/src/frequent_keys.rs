@@ -2,6 +2,9 @@
 //!
 //! Counting keys during writes would require decompressing every batch. So producers do no work for this. Each request
 //! reads a few records at evenly spaced places among the recent ones, and counts their keys.
+//!
+//! Only the records on this member's own disk are read. `holder` returns the local shard that stores an offset, and
+//! `None` if only other members have it.
 
 use std::collections::HashMap;
 use std::ops::Range;

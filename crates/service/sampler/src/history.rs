@@ -3,6 +3,9 @@
 //! Each *series* has three ring buffers of a fixed size, whose points average 1, 12 and 120 samples. So recent times
 //! are precise, and old ones are coarse. The history is only in memory, because it matters most when the disk is full
 //! or the cluster has no leader.
+//!
+//! A *reader* is anything that follows the log, such as a consumer group, a view or a sink. A *sample* measures all
+//! readers at one time, and lists the worst first. The `distance` of a reader has its lag and its read rate.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -52,8 +55,10 @@ pub(crate) struct History {
 #[derive(Debug, Default)]
 struct Series {
     rings: [Ring; 3],
-    /// Numbers of samples.
+    /// The number of the last sample at which the series was plotted or was among those that are always recorded. The
+    /// series with the lowest numbers are dropped first.
     wanted: u64,
+    /// The number of the last sample that had a value for it. A series ends when its topic or reader is gone.
     recorded: u64,
 }
 

@@ -2,6 +2,9 @@
 //!
 //! They use no clock and no I/O, so tests can run them on invented histories. Each call gets a [`Timing`], with the
 //! time of the sample and the settings. All times are in seconds.
+//!
+//! A *reader* is anything that follows the log, such as a consumer group, a view or a sink. The sampler measures all of
+//! them at intervals, and each such measurement is a *sample*.
 
 mod forecast;
 mod hold;
@@ -26,7 +29,9 @@ const WINDOW_SAMPLES: f64 = 12.0;
 pub(crate) struct Timing {
     pub now: f64,
     pub interval: f64,
+    /// How long a reader may make no progress before it counts as stalled.
     pub stall: f64,
+    /// A reader is at risk if it is predicted to lose records within this time.
     pub warning: f64,
 }
 

@@ -3,6 +3,9 @@
 //! Groups, persistent subscriptions, sources, views, sinks and followers each keep their position in another place.
 //! They are all converted into an [`Observation`] here, so that the later steps treat them alike. Tables, views and
 //! sinks run in the SQL process, which sends its observations in the same form.
+//!
+//! A *reader* is anything that follows a log, and a *sample* measures the lag of all readers at one time. A `Flow` is
+//! an edge in the console's graph of who writes and reads what.
 
 mod groups;
 mod sources;
@@ -38,14 +41,17 @@ pub struct SqlReaders {
 pub struct Observation {
     pub kind: ReaderKind,
     pub name: String,
+    /// What a user must be allowed to describe in order to see this reader.
     pub subject: Subject,
     pub activity: Activity,
     pub progress: ReaderProgress,
     pub protocol: Option<String>,
+    /// The events or rows that could not be processed, and were set aside for an operator.
     pub parked: u64,
     /// What another system keeps for this reader.
     pub retained_bytes: Option<u64>,
     pub fault: Option<Fault>,
+    /// The size of the changes that a table or a view keeps on disk for this reader.
     pub hold: Option<Hold>,
     /// The reader knows that it has lost records. Unlike a loss that a sample has seen, this remains after a restart.
     pub has_lost_records: bool,

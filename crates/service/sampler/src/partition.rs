@@ -4,6 +4,11 @@
 //! It is updated once for each sample, and then used for all readers of the partition, to compute their lag in seconds
 //! and to predict when retention will overtake them. The segments of a partition in a data shard may have to be
 //! requested from another member, which is done less often.
+//!
+//! The *sampler* measures the lag of all *readers*, such as consumer groups and views, at intervals. A *data shard* is
+//! a Raft group that keeps the records of some partitions on some members. The other partitions are in the *main
+//! shard*, which every member has. A *layout* lists the segment files of a partition. Its newest records, from
+//! `memory_start` on, are in no segment until the next checkpoint.
 
 use std::time::Instant;
 

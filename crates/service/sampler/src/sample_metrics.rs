@@ -2,6 +2,10 @@
 //!
 //! The values come from one *sample*, which is a measurement of all readers at one time. The number of series is
 //! limited, so it does not grow with the number of groups or partitions.
+//!
+//! A *reader* is anything that follows the log, such as a consumer group, a view or a sink. Its `distance` has its lag
+//! and its predictions. A sample lists the worst readers first, so the limit omits the healthiest. `stuck` lists what
+//! will not continue until an operator acts.
 
 use std::collections::BTreeSet;
 

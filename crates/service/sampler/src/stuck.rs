@@ -3,6 +3,11 @@
 //!
 //! Examples are a consumer group that fails at the same record again and again, a sink with parked rows, and a
 //! transaction that has been open for too long. Clients choose the names in these commands, so the names are quoted.
+//!
+//! A *reader* is anything that follows the log, such as a consumer group, a view or a sink. Its `Observation` has its
+//! `activity`, and a `fault` for a failure that the activity does not show. *Parked* rows or events could not be
+//! processed, and were set aside. `retained_bytes` is the WAL that PostgreSQL keeps for the replication slot of a
+//! source.
 
 use daybook_catalog::Catalog;
 use daybook_distance::{ReaderKind, Stuck, StuckKind, Subject};

@@ -2,6 +2,9 @@
 //!
 //! A difference of offsets also counts transaction markers, aborted records and the gaps that compaction leaves. So the
 //! headers of the next batches are read, and only the rest is estimated. The result is kept until the reader moves.
+//!
+//! `log` is what the sampler has measured of the partition: its `bounds` with the last stable offset, the sizes in its
+//! `shape`, and when each offset was `written`. A batch is *hot* if it can be read from memory.
 
 use daybook_handle::{BatchSummary, ShardHandle};
 use daybook_types::{Offset, PartitionId};

@@ -7,6 +7,10 @@
 //! Copies of a data directory must not mix their logs. So a member uploads only if its directory is the known *owner*
 //! of its objects, and has *claimed* its term, which means that no other process has used that term in the bucket. The
 //! rules of erasures are stored before the entries (`store_rules`), because each restore must apply them.
+//!
+//! An *erasure* removes the records of a person. An entry is identified by its term and LSN. `archived` is set to the
+//! maximum on a follower, so that the WAL keeps nothing for the bucket there. `point_needed` asks for a new restore
+//! point when the log in the bucket cannot be continued without a gap.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -6,6 +6,10 @@
 //!
 //! Whatever is found to be unneeded stays unneeded. It is therefore safe if a deposed leader runs this, if several members
 //! do, and if a deletion arrives arbitrarily late.
+//!
+//! The *restore window* is how far back a restore must be able to reach. A member publishes a *reference list* with the
+//! chunks that it uses (`held`) or is about to use (`wanted`), and numbers these lists with a `sequence`. Each chunk
+//! has the member that uploaded it, and that member's sequence number at the time.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;

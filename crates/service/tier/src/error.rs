@@ -3,6 +3,10 @@
 //!
 //! Operators see these messages in the log or from `daybook restore`, so each includes its cause. A failed round of the
 //! periodic work loses nothing, and the next round repeats it.
+//!
+//! The *tier* is the part that keeps segments, checkpoints (*restore points*) and the log in a bucket. Files are stored
+//! there in pieces called *chunks*, and each member's *reference list* names those that it uses. A *data shard* is a
+//! further Raft group with the records of some partitions.
 
 use std::io;
 use std::path::PathBuf;

@@ -4,6 +4,9 @@
 //! first. So a listing alone shows how far the log continues a restore point without a gap.
 //!
 //! A part contains only committed entries, so its name determines its content, whichever member writes it. Parts may overlap.
+//!
+//! A *restore point* is a whole checkpoint in the bucket. A restore begins with one, and applies the entries after it.
+//! An entry is identified by its term and LSN. `seal` adds a format version and a checksum.
 
 use bytes::Bytes;
 use daybook_bucket::{Bucket, BucketError};

@@ -12,9 +12,10 @@ use daybook_segment::CHUNK_LIST_SUFFIX;
 
 pub(crate) const TIER_DIR: &str = "tier";
 pub(crate) const CACHE_DIR: &str = "tier/cache";
-/// Two copies, so that damage does not look like a copied directory.
+/// The proof that this directory, and not a copy of it, writes this member's objects in the bucket. There are two
+/// files, so that damage does not look like a copied directory.
 pub(crate) const OWNERSHIP_FILES: [&str; 2] = ["tier/ownership", "tier/ownership.copy"];
-/// Created by an operator or by a restore.
+/// Permits this directory to write to the bucket without that proof. An operator or a restore creates it.
 pub(crate) const TAKE_OVER_FILE: &str = "tier/take-over";
 /// The chunks that this member uploaded for its last restore point, which the next one can use again.
 pub(crate) const POINT_FILE: &str = "tier/point.chunks";

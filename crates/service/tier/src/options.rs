@@ -2,6 +2,9 @@
 //!
 //! `TierOptions` has the settings of the section `[tier]`. `TierDirectory` says which files on this member belong to
 //! the shard, and under which names it writes to the bucket.
+//!
+//! A *restore point* is a whole checkpoint in the bucket, and *chunks* are the pieces in which files are uploaded. A
+//! *shard* is one replicated log, and each has its own tier.
 
 use std::path::PathBuf;
 
@@ -25,7 +28,8 @@ pub struct TierOptions {
     pub restore_point_interval_ms: u64,
     /// How far back a restore can reach.
     pub restore_window_ms: u64,
-    /// How long new restore points may refer to the bytes of an entry that has been replaced or deleted.
+    /// A restore point can store key-value entries as a patch of an earlier upload, which still has the old values.
+    /// This limits how long new restore points may refer to the bytes of an entry that has been replaced or deleted.
     pub patch_age_ms_max: u64,
 }
 

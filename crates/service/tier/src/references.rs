@@ -4,6 +4,10 @@
 //! The leader deletes every chunk that none of them has. This file has their names and encodings.
 //!
 //! Both are immutable. They share one directory, so that one listing shows all of them.
+//!
+//! A restore point has segment `files`, and key-value entries. Those entries are divided into `Part`s, whose chunks are
+//! called *pages*. A changed part can be stored as its earlier pages and a *patch*. An *erasure* removes the data of a
+//! person, which such earlier pages can still contain.
 
 use std::collections::BTreeMap;
 

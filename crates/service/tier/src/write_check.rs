@@ -3,6 +3,9 @@
 //! Only the leader uploads the log, so a broken route or wrong credentials on that member would stop all backups. While
 //! uploads fail, each member tries to write a small object, and reports the result. If all fail, the bucket itself is
 //! down, and the leadership stays.
+//!
+//! A `Tier` does the work in the bucket for one *shard*, which is a Raft group. Shard 0 is the main one.
+//! `AbilityChecks` runs the given checks when they are needed, and publishes their results to the other members.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -7,6 +7,9 @@
 //!
 //! The *main shard* is the log that every member has. The records of a partition can instead be in a *data shard*, a
 //! further log of which some members have a *replica*. The shard with the files of a partition is its *holder*.
+//!
+//! The cleaner also merges small batches into larger ones. A *hold* is the first offset that a table, a view or a sink
+//! has not read yet. `Stop::look` fails once a stop was requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -62,7 +62,8 @@ pub fn plan(
     let (active, closed) = look.segments.split_last()?;
     let from = look.dirty_from();
     if look.decided_to > from {
-        // An early compaction can end inside the active segment.
+        // This resumes a compaction that the log has decided, but that this member's files do not have yet. An *early*
+        // one, which `compaction_delay_ms` permits before a segment is full, can end inside the active segment.
         let includes_active = settings.compaction_delay_ms.is_some() && active.next_offset >= look.decided_to;
         let segments = if includes_active { look.segments } else { closed };
         let to = segments.iter().map(|segment| segment.next_offset.min(look.decided_to)).max()?;

@@ -37,7 +37,8 @@ impl HoldLimits {
         PartitionHolds { limited: Some(cut.partition(id).map_or(from, |cut| cut.end.max(from))), ..holds }
     }
 
-    /// A cut that is at least `age_ms` old. While the clock is in doubt, no record is that old.
+    /// A cut that is at least `age_ms` old. It is empty, so that no hold ends, if the history does not reach back that
+    /// far, or while the clock is not trusted for deleting data by age.
     fn cut_before(&self, age_ms: i64) -> Cut {
         let Some(now_ms) = self.shard.clock().trusted_ms() else { return Cut::empty() };
         let time = self.shard.expired_before(TimestampMs(now_ms.saturating_sub(age_ms)));

@@ -9,6 +9,10 @@
 //! A *scavenge* removes the bytes of *hidden* events, which are those of deleted or truncated streams, or older than
 //! the `$maxAge` of their stream. A view must read such an event once more to retract its rows. A reader *holds* the
 //! records from the first offset that it still needs.
+//!
+//! A scavenge can *pass* a view or a sink whose hold has lasted too long, and remove the events anyway. The log records
+//! that offset in `compaction.to`. A `HidingCut` is a time and an end offset for each partition, which together
+//! determine the hidden events.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};

@@ -3,6 +3,10 @@
 //! All statements share one process, so one that uses too much must be found and ended alone. A thread runs its work
 //! inside an account, and the allocator charges each block to it. A cancel request, a timeout or a limit *interrupts*
 //! the account. That only sets a flag and wakes the task: the work must notice it and return.
+//!
+//! The counters of an account are in its `Slot`, which the allocator finds by the `AccountId`. A `Scope` makes the
+//! account the current one of this thread until it is dropped. A `Permit` counts the work against its user's limit of
+//! running statements or subscriptions.
 
 use std::fmt;
 use std::os::fd::RawFd;

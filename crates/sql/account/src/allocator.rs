@@ -2,6 +2,9 @@
 //!
 //! A block is therefore subtracted from the right account, whichever thread frees it. Either all blocks of a process have
 //! an id or none has, so the first allocation decides whether the process counts.
+//!
+//! An *account* counts the memory of one statement or view. `counters::charge` adds a block to the account for which
+//! the thread works, and returns `None` if the allocation must be refused.
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 
 use std::alloc::{GlobalAlloc, Layout};

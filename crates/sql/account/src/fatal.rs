@@ -2,6 +2,10 @@
 //!
 //! The failing thread can be inside the allocator, or in a signal handler with a few kilobytes of stack. So it only stores
 //! the fault, and a thread that has no other work writes the line.
+//!
+//! This is the SQL process, a child that the node restarts. `failed_view` and `failed_user` are in memory that the node
+//! shares, so that it can suspend a view or a user that ends the process. An *account* stands for the statement or view
+//! for which a thread works, and its *slot* has its counters.
 
 use std::cell::Cell;
 use std::io;

@@ -3,6 +3,9 @@
 //!
 //! The allocator can only end the process. Code whose result can be far larger than its input, such as a join or `repeat`,
 //! therefore announces the size of that result first. What the step has allocated so far is known from its account.
+//!
+//! An *account* counts the memory that is allocated for one statement or view, and its `Slot` has the counters.
+//! `LIMITS` is set only in a process that enforces limits.
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicUsize;

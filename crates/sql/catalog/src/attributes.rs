@@ -3,6 +3,10 @@
 //!
 //! The attributes are a comment on the first line of the stored text. A statement begins with a keyword, so a user cannot
 //! write that line. It is omitted while all attributes have their defaults.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view, and its text is the `CREATE`
+//! statement. That of a materialized view also has a *binding*, which records all that is needed to plan it again in
+//! the same way.
 
 use daybook_text::Scope;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,10 @@
 //! The texts of `COMMENT ON`. They are properties of a definition, so a comment never changes its statement.
 //!
 //! The comment on a column of a table is stored under the id of that column, so it follows a rename.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view: its `CREATE` statement, and
+//! *properties*, which are keys and values beside it. A `CatalogItem` is a definition as SQL sees it. The
+//! *predecessors* of a column are the dropped columns that it has replaced in a migration of a source's database.
 
 use daybook_command::DefinitionChange;
 use daybook_handle::{Definition, DefinitionKind};

@@ -4,6 +4,11 @@
 //!
 //! A change cannot contain the LSN of its own entry. The property of the table that has this LSN is therefore empty at
 //! first, and then means the last change of the table. Each later change, and a rename, stores that LSN first.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view: its `CREATE` statement, and
+//! *properties*, which are keys and values beside it. `altered` is the LSN of the last change of the statement. For
+//! example, a table that is converted at LSN 40 has an empty property and `altered` 40. An `ALTER TABLE` at LSN 90
+//! first sets the property to 40.
 
 use daybook_command::DefinitionChange;
 use daybook_handle::Definition;

@@ -1,5 +1,9 @@
 //! The collation of a text that has none of its own, such as `to_char(day, 'Month')`. In PostgreSQL, it is the default
 //! of the database. So a captured table has that of its database, and a view has that of the tables which it reads.
+//!
+//! A *captured* table is one that a source copies from another database. The default of other tables is to compare by
+//! bytes. The search follows `uses`, the objects that a view reads, down to the tables. A *scheduled* view is stored as
+//! a table, but counts as a view here.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! Finds the user-defined functions that the column defaults of a table call, as in `DEFAULT next_code()`. The table
 //! depends on them, so they cannot be dropped, and the defaults follow their renames.
+//!
+//! A `Scope` is stored with a statement. It records in which schema the search path has found each name, and the
+//! present names of renamed objects. So `next_code()` means the same function in every session. A *definition* is the
+//! stored form of a SQL object, here of a function.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,10 @@
 //!
 //! The index of a table is stored with the names that its columns had at `CREATE INDEX`, and with the id of each name.
 //! [`indexes_of`] returns it with the present names, so a migration does not have to change it.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view. The *binding* of a materialized view
+//! records all that is needed to plan it again in the same way. A *source* copies tables from another database, and
+//! follows their schema changes (*migrations*).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -3,6 +3,10 @@
 //!
 //! A view and a sink have it in their statements. For a table and an index it is a property, so a source that rewrites the
 //! statement keeps it.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view: its `CREATE` statement, and
+//! *properties*, which are keys and values beside it. A *source* copies tables from another database, and rewrites
+//! their statements when their columns change there.
 
 use daybook_command::DefinitionChange;
 use daybook_handle::{Definition, DefinitionKind};

@@ -2,6 +2,9 @@
 //! read or write. It applies only if the relation has `ENABLE ROW LEVEL SECURITY`, and to the owner only with `FORCE`.
 //!
 //! The two switches are properties of the relation. The roles of a policy are grants on it, so that they go with a deleted role.
+//!
+//! A *definition* is the stored form of a SQL object, such as a table or a view: its `CREATE` statement, and
+//! *properties*, which are keys and values beside it. Each policy is a definition of its own.
 
 use daybook_handle::Definition;
 use daybook_query::CreatePolicy;

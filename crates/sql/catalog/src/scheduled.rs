@@ -3,6 +3,9 @@
 //!
 //! The log has such a view as a table with its own topic, so everything that reads a stored table can read it. Its statement
 //! is still `CREATE MATERIALIZED VIEW`, and it depends on the inputs of that query. An attribute describes the table.
+//!
+//! A *definition* is the stored form of a SQL object. Its *attributes* are facts that are stored in a comment before
+//! its statement. One of them is the `Scope`, which records what the names in the statement meant when it was written.
 
 use daybook_command::{DefinitionChange, SequenceValue};
 use daybook_handle::{Definition, DefinitionKind, ShardClient};

@@ -3,6 +3,9 @@
 //! Each API builds a [`Routes`], and the node merges them for its port. The result is both the router that calls the
 //! handlers, and a [`RouteTable`], in which the listener finds the permission of a request before it lets the router
 //! see it. A path without a declaration is normally open only to administrators.
+//!
+//! A `Route` is such a *declaration*: the method, the path and the permission, with a description for the OpenAPI
+//! document. The *registry* is the schema registry, whose routes follow Confluent's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -60,7 +63,8 @@ impl Routes {
         Self { router: self.router.merge(other.router), ..self }
     }
 
-    /// Sets [`Route::is_for_operators`] for the routes so far. Call it before they are cloned.
+    /// Sets [`Route::is_for_operators`] for the routes so far, so that they are served even when a member without a
+    /// leader refuses other requests. Call it before they are cloned.
     pub fn for_operators(mut self) -> Self {
         for route in &mut self.declared {
             Arc::get_mut(route).expect("the routes are not shared yet").is_for_operators = true;

@@ -1,4 +1,11 @@
 //! `POST /sql`: runs statements as one simple query of PostgreSQL does. Values are text, so that no number is rounded.
+//!
+//! Each request has its own session, and the response has the result of the last statement. A *token* is not a
+//! credential here. It is a position in the log that a write has returned, and a request that passes it waits until
+//! that write is visible (read-your-writes).
+//!
+//! `listed_statements` enforces a claim of a JWT that limits its holder to certain SQL texts, and forbids it to query
+//! the past with `AS OF`.
 
 use axum::Extension;
 use bytes::BytesMut;

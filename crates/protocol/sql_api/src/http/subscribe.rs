@@ -5,6 +5,10 @@
 //!
 //! One task serves all subscriptions of a response. A subscription takes its next event only after it has queued the
 //! previous one, so a client that does not read holds one event of each subscription and [`QUEUED_CHUNKS_MAX`] chunks.
+//!
+//! A *token* is not a credential here. It is a position in the log that a write has returned, and a request that passes
+//! it waits until that write is visible (read-your-writes). A *position* is the text in a progress message from which a
+//! subscription can continue.
 
 mod messages;
 mod response;

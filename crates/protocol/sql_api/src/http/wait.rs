@@ -2,6 +2,9 @@
 //! the target of a sink, or until a source has copied all that its database has committed.
 //!
 //! Each route builds that statement and runs it. The answer is the statement's row as a JSON object.
+//!
+//! A *sink* sends the changes of a table or a view to another system, and a *source* copies another database into this
+//! one. The *token* of a write is its position in the log, which the response to that write contains.
 
 use axum::Extension;
 use daybook_listen::route::{Client, Json, Path, Problem, Query};

@@ -17,7 +17,8 @@ use crate::data_row::Format;
 /// The number of decimal digits that always fit in 128 bits.
 const PRECISION_MAX: u8 = 38;
 
-/// Decodes a `numeric` of any size, including NaN and the infinities.
+/// Decodes a `numeric` of any size, including NaN and the infinities. The result has the engine's own type for such
+/// numbers, which is stored as bytes.
 pub(super) fn any_numeric(format: Format, bytes: &[u8]) -> Result<ScalarValue, SqlError> {
     let text = match format {
         Format::Text => super::utf8(bytes)?.trim_matches(is_space).to_owned(),

@@ -2,6 +2,9 @@
 //!
 //! These checks need no state, so they can run on the caller's thread. They also limit the size of an append, because
 //! all other writers wait while apply processes it.
+//!
+//! *Apply* is the step in which every member executes a command of the log. It checks the expected versions, and adds
+//! an index entry for each event and each of its *tags*, the labels by which events can be queried.
 
 use std::collections::HashSet;
 

@@ -9,6 +9,10 @@
 //!
 //! A view reads a hidden event a second time, to retract it. So an event also stays if it was visible at the position that
 //! the views have stored.
+//!
+//! Such an event is called *hidden*. The key of a record is the name of its stream, and the *metadata stream* `$$name`
+//! has the settings and deletions of the stream `name`. A [`Floor`] describes what one stream keeps. Each stream has
+//! two: the present one, and the one that the views know. A record is removed only if neither keeps it.
 
 use std::collections::HashMap;
 

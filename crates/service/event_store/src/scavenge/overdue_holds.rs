@@ -19,6 +19,8 @@ impl Run {
         id: PartitionId,
         index_interval_bytes: u64,
     ) -> Result<(), ScavengeError> {
+        // `Run` is one scavenge. Its method `partition` rewrites the segments, and sets `has_held_events` if it has
+        // kept a deleted event for a reader.
         let in_other_partitions = std::mem::take(&mut self.has_held_events);
         self.partition(id, index_interval_bytes)?;
 

@@ -2,6 +2,9 @@
 //!
 //! Each member chooses its `session.timeout.ms` when it joins, within the range that the server allows. Its requests
 //! restart the timer. When the timer fires, the member is removed, and a rebalance gives its partitions to the others.
+//!
+//! A *pending* member was given an id, but has not joined with it yet (KIP-394). A member whose JoinGroup or SyncGroup
+//! waits for its answer cannot send heartbeats, so it does not expire unless it is new (`may_expire`).
 
 use tracing::{debug, info};
 

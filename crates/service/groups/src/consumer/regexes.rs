@@ -33,7 +33,8 @@ impl Regexes {
         self.by_text.get(text).map(|resolved| resolved.filtered.as_ref().map_or(&resolved.names, |(_, names)| names))
     }
 
-    /// Applies the filter of `member`, and returns whether the names may have changed.
+    /// Applies the filter of `member`, which hides the topics that its user may not see. Returns whether the names may
+    /// have changed.
     ///
     /// As in Kafka, all members share the result. The first member with a filter decides it for as long as it uses the
     /// expression, so that members with different rights do not cause a rebalance with every heartbeat.

@@ -7,6 +7,11 @@
 //!
 //! Invariants: `due` holds exactly each group's next deadline; a waiter is here until its one answer is sent; `held` counts
 //! all groups here with the bytes they had after their last event.
+//!
+//! An `AnyGroup` is a group of the classic, the consumer (KIP-848) or the streams protocol. It does no I/O, and returns
+//! the answers for its waiters as `Effect`s. Its `Records` are its stored form, with which changes are detected. `held`
+//! is shared by all stripes, so that the limits apply to the whole coordinator. A *vacant* group has no members, not
+//! even pending ones. A *downgrade* converts a consumer group back when only classic members remain.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

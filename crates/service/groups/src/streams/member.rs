@@ -4,6 +4,9 @@
 //! It is assigned *tasks* instead of partitions. A task processes one partition number of all inputs of a
 //! *subtopology*, which is an independent part of the application. The member either runs a task, or keeps a copy of
 //! its state as a standby.
+//!
+//! `target` has the tasks that the member should have in the end, `assigned` those that it may run now, and `to_revoke`
+//! those that it must still give up. Its *epoch* says which version of the group's assignment it has reached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,11 @@
 //!
 //! After the primary region has changed, the data shards still have their voters in the former one. This file gives all
 //! of them new plans at once. Nothing is copied, because every standby already has a replica of every data shard.
+//!
+//! A *data shard* is a Raft group with the records of some partitions, and its *plan* lists the members that should
+//! vote in it (`wanted`). The roles follow the primary region, so the former voters now have the role `Standby`. A
+//! `Layout` is the planner's copy of all plans and hosts. `first_nodes` chooses members as for a new shard, and
+//! `assume` enters a plan in the copy, so that the next choice counts its replicas.
 
 use daybook_command::{PlanShard, REPLICAS};
 use daybook_handle::MemberRoles;

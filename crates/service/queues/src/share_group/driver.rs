@@ -7,6 +7,10 @@
 //!
 //! Locks are held for one event and never across an await. Persistent state has one writer per share-partition
 //! (`partition`), and responses are sent after the write. One timer task releases expired record locks.
+//!
+//! The *main shard* is the log that every member has, and a *data shard* is a further Raft group with the records of
+//! some partitions. The *window* of a share-partition is its records in flight. A *dead letter* is a copy, in another
+//! topic, of a record that the group has given up.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! A table or a view keeps its changes on disk until its readers have processed them. What it keeps for one reader is
 //! that reader's *hold*, which has a limit in bytes. This file predicts from the growth of a hold when it will reach
 //! the limit, and adds that to the reader's status.
+//!
+//! That report is the reader's `Distance`. Its statuses are ordered from the best to the worst, so `Idle` never
+//! replaces another one. `Timing` has the time of the sample and the settings: `stall` is how long a reader may make no
+//! progress, and `warning` is how far ahead a loss is announced. All times are in seconds.
 
 use daybook_distance::{Distance, LossCause, ReaderStatus};
 use serde::{Deserialize, Serialize};

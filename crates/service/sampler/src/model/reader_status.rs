@@ -6,6 +6,11 @@
 //!
 //! A healthy reader has lag between its commits, so lag alone means nothing. A reader is behind if it left old records
 //! unread when it last advanced, or if it has not advanced for too long.
+//!
+//! A *reader* is anything that follows the log, such as a consumer group, a view or a sink. A *loss* is the removal of
+//! records that it has not read, and its `Distance` is the report with its lag, rates and status. `Timing` has the time
+//! of the sample and the settings: `stall` is how long a reader may make no progress, and `warning` is how far ahead a
+//! loss is announced. All times are in seconds.
 
 use daybook_distance::{Distance, ReaderStatus};
 use serde::{Deserialize, Serialize};

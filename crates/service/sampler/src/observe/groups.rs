@@ -2,6 +2,10 @@
 //!
 //! They are read from the state of the log and not from the coordinator, so every member of the cluster can do this. A
 //! partition that a group subscribes to is included even before its first commit.
+//!
+//! Each group becomes an `Observation`, the form that all kinds of readers share. Its `Subject` is what a user must be
+//! allowed to describe in order to see it. A position is *abandoned* if the group has committed it, but no member
+//! subscribes to its topic.
 
 use std::collections::{BTreeMap, HashMap};
 

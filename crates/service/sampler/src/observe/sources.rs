@@ -3,6 +3,9 @@
 //! A source copies another system, such as a PostgreSQL database, so its position and its lag refer to the log of that
 //! system. They come from the status that the running source reports. The topics that it writes are recorded as
 //! *flows*, for the graph in the console.
+//!
+//! Each source becomes an `Observation`, the form that all kinds of readers share. `Counted` is a position in a
+//! sequence other than a partition, and its `spare` is how far that sequence can grow before unread data is removed.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,11 @@
 //!
 //! The position of a subscription to one stream is a version, so the count is a difference. Other subscriptions have a
 //! position among all events. For a category, the count is then estimated from its share among the next events.
+//!
+//! A *persistent subscription* is a work queue over events, as in KurrentDB. A *category* is the streams with one
+//! prefix, such as `order` for `order-17`. Its `Backlog` has `next`, the first unfinished event. If that comes from a
+//! stored checkpoint, it can be behind by `uncertainty` events, so a smaller lag is not reported. The exact count,
+//! `unfinished`, is known only if the running subscription has all those events in its buffer.
 
 use daybook_distance::{Flow, FlowEnd, ReaderKind, Subject};
 use daybook_event_store::{EventScope, EventStore, StreamName};

@@ -9,6 +9,10 @@
 //! A *shard* is one replicated log. `main` is the one that every member has, and stores the erasures. The *index store*
 //! is the key-value store with a shard's state other than records. A *data shard* first stages a batch. The main shard
 //! then *decides* its offsets, and the data shard *places* it in its partition. Only then is it in reach of a rewrite.
+//!
+//! `order_progress` has the numbers of decided and placed batches as the main shard knows them, and `stage_progress`
+//! those of the data shard itself. `erased_to` is the LSN of the last erasure that is done in a shard's files. A
+//! `Takeover` waits for the checkpoint that replaces the old segments by the rewritten ones.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -3,6 +3,10 @@
 //! Suppose that a migration changes the key of a captured table from `(id)` to `(tenant, id)`. The source writes all rows
 //! again with the new keys, but the topic keeps the earlier records. The key `{"id":7,"tenant":1}` does not select those with
 //! the key `{"id":7}`, and the new key need not contain the old one. Only a search by values finds them, as `ERASE` does.
+//!
+//! An *erasure* removes the records of a person from a topic. A *captured* table is one whose changes a source copies
+//! from another database, with the primary key as the JSON key of each record. The *form* of a key is its list of field
+//! names.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,6 +13,10 @@
 //! - `UPDATE` repeats the columns that it does not set. So a row of one of our own tables is a copy until it is deleted.
 //!
 //! Changelogs and sinks need no rule here, because they follow every erasure of their input.
+//!
+//! A *dead letter* is a copy of a record that consumers could not process, in another topic. A rule with `letters_of`
+//! selects the letters of that topic's records, below its `origin_ends`. `for_predecessor` returns a rule that selects
+//! by content only, at any offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,10 @@
 //! The *rule* of an erasure has the hashes of *selectors*, such as keys or headers. It removes the selected records, or
 //! sets their JSON `fields` to null. With `letters_of`, it selects the dead letters of another topic's records instead.
 //! A topic with the setting `streams` has events, and its keys are the names of their streams.
+//!
+//! A *captured* topic is written by a source, which copies the changes of another database. A *dead letter* is a copy
+//! of a record that consumers could not process. To test which records a rule selects, the scan wraps it in an
+//! `Erasures` of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -3,6 +3,10 @@
 //! The eraser of each member calls this for every affected partition. The aim is that the bytes leave the disk. So
 //! unlike compaction, it also covers the records of open transactions, and those below the start of the partition that
 //! are still in a file.
+//!
+//! An *erasure* is a set of rules that select records, usually those of one person. `end_of` is the offset from which
+//! no rule affects the partition. A rewritten segment is *unpublished* until a checkpoint replaces the old file by it,
+//! for which a `Takeover` waits. `is_thorough` makes the rewrite happen even if it frees little space.
 
 use std::sync::Arc;
 

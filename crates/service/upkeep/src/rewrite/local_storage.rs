@@ -2,6 +2,9 @@
 //!
 //! Removed data can also be in the WAL, in old files of the index store, and in the files that a running backup keeps.
 //! Only the code that has opened the shard can reach those, so it implements this trait.
+//!
+//! An *erasure* removes the records of a person, and a *scavenge* those of deleted event streams. A *shard* is one
+//! replicated log, and its *index store* is the key-value store with its state other than records.
 
 use std::fmt::Debug;
 use std::path::PathBuf;

@@ -6,6 +6,9 @@
 //!
 //! A secret could also be stolen by changing only the address, so that the server sends the stored password to another
 //! host. [`refuse_redirected_secrets`] therefore requires that such a statement gives the secret again.
+//!
+//! An option `X_env` or `X_file` is a `SecretReference`: it only names the variable or file that has the value of `X`,
+//! so it is not secret itself. An encrypted value is stored with a form that has no secret, its `readable_part`.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,9 @@
 //! and sessions call that trait. The other types are its results, which the system tables show.
 //!
 //! A *parked* row is one that the target has refused. The sink keeps it aside, and continues with other rows.
+//!
+//! A *sink* sends the changes of a table, a view or a topic to another system, its *target*. `Definitions` are the
+//! stored statements of all SQL objects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +46,7 @@ pub trait SinkControl: Send + Sync {
     /// Discards one parked row, or all. Returns their number.
     async fn skip(&self, name: &str, id: Option<u64>) -> Result<u64, SqlError>;
 
+    /// Compares the target with the input of the sink. With `repair`, it also corrects the differences.
     async fn verify(&self, name: &str, repair: bool) -> Result<Verification, SqlError>;
 
     /// Prepares the target for the writes of an application, such as its sequences. Returns notices.

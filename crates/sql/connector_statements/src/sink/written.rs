@@ -4,6 +4,8 @@
 //! keeps its values in the other system, and is called *abandoned*. When a person is erased later, the sink removes the
 //! rows only from what it writes now. The report of the erasure must therefore name the abandoned locations, so that an
 //! operator can clean them.
+//!
+//! A *sink* sends the rows of tables or views to another system, its *target*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,10 @@
 //! misspelled name would silently capture nothing, or publish a column that the user meant to hide. So a name that
 //! matches nothing is refused. The connectors for PostgreSQL and MySQL both call [`check_selection`] with the names
 //! from their catalogs.
+//!
+//! A `TableSelection` is one item of `tables`: a table or a pattern, optionally with a list of columns and a row
+//! condition (`filter`). `source.takes` says whether a table is captured. The *lineage* of a source records to which
+//! tables and columns its options apply after renames in the database.
 
 use crate::source::{ColumnName, DatabaseSource, SqlError, TableName, TableSelection};
 

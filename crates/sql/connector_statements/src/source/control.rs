@@ -22,9 +22,11 @@ pub struct UpstreamTable {
     pub topic: String,
     /// The captured columns, in table order.
     pub columns: Vec<SourceColumn>,
-    /// See [`UpstreamColumns::numbering`].
+    /// Stands for one table in one history of the database. The numbers of columns are comparable only if this is
+    /// equal.
     pub numbering: u64,
-    /// By their numbers, the [`UpstreamColumn::missing_value`] of added columns that the source has not reached yet.
+    /// For each added column that the source has not reached yet: its number, and the JSON of the value that the rows
+    /// from before it have.
     pub missing_values: Vec<(u32, String)>,
     /// Whether the source cannot number these columns yet, because it has not read all migrations of the table.
     pub is_ahead: bool,

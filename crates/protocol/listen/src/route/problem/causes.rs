@@ -2,6 +2,10 @@
 //! right, a missing leader or a refused append.
 //!
 //! These are `From` conversions, so a handler only needs `?`, and the same error looks the same on every route.
+//!
+//! Most are errors of the event store, which works like KurrentDB. A *tombstoned* stream was deleted permanently, and a
+//! *scavenge* removes deleted events from the disk. A `ProposeError` says why a write was not, or may not have been,
+//! added to the replicated log.
 
 use axum::http::StatusCode;
 use daybook_auth::{AccessRefusal, ChangeError, Denied};

@@ -3,6 +3,9 @@
 //!
 //! In a change, `row` is the last field, so that a client can use its text as the identity of the row. Its `diff` is
 //! positive if the row was added to the result, and negative if it was removed.
+//!
+//! A *reset* tells the client to discard its rows, because the result is sent again. Several subscriptions can share
+//! one response, and each message then has the `id` that the client has chosen for its subscription.
 
 use datafusion::arrow::array::RecordBatch;
 use daybook_listen::route::Problem;

@@ -3,6 +3,14 @@
 //! A task starts the subscriptions, a few at a time, and puts their messages into a short queue. The body of the
 //! response reads that queue, so a slow client slows its subscriptions down. They end when the client disconnects, its
 //! sign-in ends, or the server stops.
+//!
+//! A session is needed only to start a subscription. `Session::follow` then returns a `LiveQuery`, which yields the
+//! changed rows and *progress* events. Those have a *position*, from which a client can continue after a disconnect. If
+//! that is not possible, a *reset* comes first, and the result is sent again.
+//!
+//! A *token* is not a credential here. It is a position in the log that a write has returned, and a request that passes
+//! it waits until that write is visible (read-your-writes). `listed_statements` enforces a claim of a JWT that limits
+//! its holder to certain SQL texts.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};

@@ -3,6 +3,8 @@
 //! in round-robin order.
 //!
 //! Invariants: no consumer holds more than it has slots; `free` is the sum of all free slots; `turn` has each consumer once.
+//!
+//! An *item* is one event of the subscription.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -81,7 +83,9 @@ impl ConsumerList {
         self.held -= 1;
     }
 
-    /// The first with a free slot in turn; with `moves_on`, the turn passes to the next one.
+    /// The first consumer in turn that has a free slot. With `moves_on`, the turn then passes to the next one, as in
+    /// round robin. Without it, this consumer is chosen again until it is full, as the strategy `DispatchToSingle`
+    /// requires.
     pub fn next_with_room(&mut self, moves_on: bool) -> Option<ConsumerId> {
         let index = (0..self.turn.len()).find(|index| self.has_room(self.turn[*index]))?;
         self.turn.rotate_left(index);

@@ -3,6 +3,10 @@
 //! The state machine does no I/O. It is given the acknowledgements of consumers, and returns [`Effect`]s, such as
 //! "deliver this item" or "store this checkpoint". The task of the subscription, its *driver*, carries them out. An
 //! *item* is an event, and to *park* it is to set it aside for a later replay.
+//!
+//! Items are numbered in two *lanes*: one for new events, and one for parked events that are replayed. The *checkpoint*
+//! of a lane is the number from which delivery resumes after a restart. A consumer has a *slot* for each unacknowledged
+//! item that it may hold.
 
 use thiserror::Error;
 

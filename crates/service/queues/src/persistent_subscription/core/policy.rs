@@ -12,8 +12,8 @@ pub enum Strategy {
     RoundRobin,
     /// One until it is full, then the next.
     DispatchToSingle,
-    /// Items of one affinity go in order to one consumer, as long as it is connected. An item whose consumer is full
-    /// does not block other items.
+    /// Items of one *affinity*, which is a hash of their stream or correlation id, go in order to one consumer, as long
+    /// as it is connected. An item whose consumer is full does not block other items.
     Pinned,
 }
 

@@ -3,10 +3,15 @@
 //! Usually the event is delivered again. It is *parked* instead if the consumer asks for that, or after
 //! `Policy::retries_max` retries. The task of the subscription then writes it to a separate stream, and it counts as
 //! finished only when that write is durable.
+//!
+//! `Group` is the state machine of one subscription, and an *item* is one of its events. It does no I/O, and returns
+//! `Effect`s for the task. `settled` ends each input: it delivers what it can, and returns the effects so far.
 
 use super::{DeliveryStatus, Effect, Group, ItemId, MonotonicMs, ParkCause};
 
 impl Group {
+    /// Makes an item that a consumer has held ready for another delivery. If `may_park`, an item at the retry limit is
+    /// parked instead.
     pub(super) fn give_back(&mut self, item: ItemId, may_park: bool) {
         let deliveries = self.delivery_state(item.lane).get(item.number).map_or(0, |found| found.deliveries);
         if may_park && deliveries > self.policy.retries_max {

@@ -4,6 +4,10 @@
 //!
 //! An outbox holds the items that the consumer has not received yet, so an item withdrawn before then is never seen. It
 //! contains only items that the consumer holds, and is therefore bounded by its slots.
+//!
+//! An *item* is an event. The consumer *holds* it from its delivery until it is *settled* by an acknowledgement, or
+//! times out. The consumer's *slots* are the number of items that it may hold at once. To *park* an item is to set it
+//! aside for a later replay.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! Each subscription has an ordinary event stream for them, with one link to each parked event and the reason. A replay
 //! reads these links, and identifies each event by the version of its link. When the replayed events are finished, the
 //! stream is truncated up to them.
+//!
+//! As in KurrentDB, a *link* is an event whose data names another event, such as `3@order-17`, and `follow` reads that
+//! event. A stream is truncated by appending `$tb` (truncate before) to its metadata stream.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -5,6 +5,9 @@
 //!
 //! Rows keep a renamed label until the source has compared them, and a view must then find the key with which it has stored
 //! them. So a column remembers the ranks of its earlier labels too.
+//!
+//! A *captured* table is one that a *source* copies from PostgreSQL, and `upstream` describes a column as it is there.
+//! After a label was renamed, the source *compares* its rows with the database, and writes those that differ again.
 
 use std::collections::BTreeMap;
 
