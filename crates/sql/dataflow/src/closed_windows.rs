@@ -6,6 +6,10 @@
 //! the result, and the state does not grow with time.
 //!
 //! `compile/time.rs` attaches a `Closing` to each such operator, and the dataflow runs it after the operator.
+//!
+//! The *watermark* of a table is the time before which it gets no more rows. A *dataflow* is the graph of incremental
+//! operators (*nodes*) that maintains a materialized view, and a *step* is one update of it. A *retraction* removes a
+//! row from the result.
 
 use datafusion::common::cast::as_timestamp_microsecond_array;
 use daybook_query::ColumnWatermark;
@@ -20,6 +24,7 @@ pub(crate) struct Closing {
     /// The part of the key that has the watermark.
     pub column: usize,
     pub watermark: ColumnWatermark,
+    /// A stored queue of the keys that have state, ordered by their time.
     pub keys: DueKeys,
 }
 

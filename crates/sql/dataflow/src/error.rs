@@ -2,6 +2,10 @@
 //!
 //! An expression that fails for one row is not such an error. That row becomes a `Failure` (`failure.rs`), and the step
 //! continues.
+//!
+//! A *dataflow* is the graph of incremental operators (*nodes*) that maintains a materialized view, and a *step* is one
+//! update of it. It *commits* by storing the state of its operators. A row of a result is *final* if no later input may
+//! retract it.
 
 use datafusion::error::DataFusionError;
 use daybook_kv::TablesError;

@@ -4,6 +4,10 @@
 //! `Changes` are rows with weights, as an append-only table or another view provides them. `Keyed` changes say only
 //! "this key now has this row", as the records of a topic do. The dataflow then stores the last row of each key itself,
 //! so that it can retract it.
+//!
+//! A *dataflow* is the graph of incremental operators (*nodes*) that maintains a materialized view, and a *step* is one
+//! update of it. The *weight* of a row is +1 for an insertion and -1 for a retraction. A row is *final* if no later
+//! input retracts it.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;

@@ -10,6 +10,10 @@
 //! the step combines.
 //!
 //! Invariant: a repeated order depends on no statistics and on no estimate. Any list of numbers gives a correct plan.
+//!
+//! This concerns materialized views, whose joins keep their inputs as state. `order_joins` finds the possible steps,
+//! and asks a `JoinChooser` which one comes next. `Sources` tells for each scan what is known about its table, such as
+//! its key.
 
 mod statistics;
 

@@ -3,6 +3,9 @@
 //! The query is compiled again at each start, possibly by another release. The *fingerprint* is a hash of what the
 //! state of each operator means. If the new one differs from the stored one, the state belongs to another plan, and
 //! must not be used. The record also says which tables of the store belong to which operator.
+//!
+//! A *dataflow* is the graph of incremental operators that maintains a materialized view. The *lineage* of an operator
+//! is a hash of how its rows are computed from the input tables.
 
 use bytes::{Buf, Bytes};
 

@@ -4,6 +4,10 @@
 //! or group. Allocating it could end the SQL process with all its views, so the operator announces the size first. If
 //! the memory is refused, only this step fails. That depends on the machine and not on the data, so it stalls the view,
 //! and is never reported as a failing row.
+//!
+//! A *step* is one update of a materialized view. A *failing row* is an input row whose error the view stores while it
+//! continues with the others. A `ZBatch` has changed rows, each with a *weight* that says how many copies it inserts or
+//! retracts.
 
 use datafusion::error::DataFusionError;
 use daybook_query::SqlError;

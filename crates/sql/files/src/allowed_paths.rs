@@ -48,6 +48,8 @@ pub(super) struct FileLocation {
     pub path: String,
     /// `SCHEME://BUCKET/`, or nothing for local files.
     url_prefix: String,
+    /// Whether the path may be used as that of one file, and whether the files below it may be read. A connection can
+    /// allow only one of these, as `data/*` does for the path `data`.
     may_be_file: bool,
     may_be_directory: bool,
 }

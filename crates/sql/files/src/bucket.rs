@@ -56,6 +56,7 @@ impl Bucket {
         Self { objects: client.store, options: Arc::new(options), own_prefix, runtime: Handle::current() }
     }
 
+    /// The key of the object at `path`. Fails if it is in the tier.
     fn key(&self, path: &str) -> io::Result<Path> {
         if self.own_prefix.as_ref().is_some_and(|own| path.starts_with(own)) {
             let error = SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, "the server stores its own data there");
@@ -64,6 +65,7 @@ impl Bucket {
         Path::parse(path).map_err(io::Error::other)
     }
 
+    /// Blocks until the request has ended. `running` fails if the statement is interrupted meanwhile.
     fn wait<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
         let mut request = pin!(request);
         let interruptible = async {
@@ -111,6 +113,8 @@ impl Store for Bucket {
                 add_found(&mut files, found(object))?;
             }
         }
+        // The files of an Iceberg or Delta Lake table can contain deleted rows, so they must not be read as plain
+        // Parquet.
         tables.iter().try_for_each(|table| refuse_files_of_table(table, &files))?;
         Ok(files)
     }

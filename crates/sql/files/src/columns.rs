@@ -3,6 +3,9 @@
 //! A query needs them before it runs, so they come from a sample of the first and the last files. A directory such as
 //! `year=2026` in the paths adds a column too. If a later value does not fit the sampled type, the query fails instead
 //! of changing that value.
+//!
+//! A *partition* is such a column from the name of a directory. Types are handled as their SQL names, and `common_type`
+//! returns the one that can hold the values of two others.
 
 use std::collections::{HashMap, HashSet};
 

@@ -74,6 +74,8 @@ impl ParquetEncoder {
 
     /// Returns the next bytes of the file, which are none until a row group is complete.
     pub fn push(&mut self, rows: &RecordBatch) -> Result<Vec<u8>, SqlError> {
+        // `stored_rows` converts the columns to the types that Parquet stores, and lists the rows for which that is
+        // impossible.
         let (stored, refusals) = stored_rows(rows).map_err(unwritable)?;
         if let Some((row, cause)) = refusals.first_key_value() {
             return Err(unwritable(format!("row {}, {cause}", self.rows + row + 1)));

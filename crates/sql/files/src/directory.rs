@@ -3,6 +3,8 @@
 //!
 //! Invariant: no symbolic link below the root is followed. Each name is opened relative to its open directory, so a link that
 //! appears during a statement is not followed either.
+//!
+//! `running()` fails if the statement was interrupted, for example by a cancel request or a timeout.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -173,6 +175,7 @@ fn search(
         }
     }
 
+    // The files of an Iceberg or Delta Lake table can contain deleted rows, so they must not be read as plain Parquet.
     if files.len() > earlier_count && has_table_metadata(directory)? {
         refuse_files_of_table(prefix, &files[earlier_count..])?;
     }

@@ -130,6 +130,8 @@ impl ParquetFile {
         let step_bytes = needs.page_bytes.saturating_add(needs.row_bytes);
 
         let step = budget.step(step_bytes)?;
+        // Parquet's reader returns either the months of an interval or its days and time, so intervals with months are
+        // refused.
         refuse_months(parts.clone(), &self.metadata, columns, vec![index], batch_rows as usize)?;
         drop(step);
 
@@ -178,8 +180,9 @@ impl Budget {
         Self { bytes_max, large_step: Mutex::new(()) }
     }
 
-    /// Permits a step that can allocate `bytes`. Large steps run one after another, so that only one can exceed the limit of
-    /// the statement.
+    /// Call it before a piece of decoding (a *step*) that can allocate `bytes`, and keep the result until that has
+    /// ended. Fails if the amount exceeds the memory of a query. Large steps run one after another, so that only one
+    /// can exceed the limit of the statement.
     fn step(&self, bytes: u64) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
         if bytes > self.bytes_max {
             let message = format!("decoding a part of it can need {bytes} bytes, which is more than a query may use");

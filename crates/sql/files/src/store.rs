@@ -1,6 +1,8 @@
 //! [`Store`]: the interface through which SQL statements find, read and write files. `directory.rs` implements it for
 //! local files and `bucket.rs` for an object store, so the readers of CSV, JSON and Parquet work with both. Paths are
 //! relative, and have `/` between their names.
+//!
+//! `running()` fails if the statement was interrupted, for example by a cancel request or a timeout.
 
 use std::io::{self, Read};
 use std::ops::Range;

@@ -55,6 +55,7 @@ pub(super) struct Files {
 impl FileTable {
     pub fn find(call: &FileCall, user: &dyn FileUser, zone: Zone) -> Result<Self, SqlError> {
         let options = ReadOptions::of(call)?;
+        // This checks that the user may read the path, and opens its directory or bucket.
         let location = FileLocation::authorize(user, &call.path, options.connection.as_deref(), Access::Read)?;
         let files = location.files(options.names_in_directory())?;
         let memory_bytes_max = user.memory_bytes_max();
@@ -78,6 +79,8 @@ impl FileTable {
         let names = columns::column_names(list.iter().map(|(name, _)| name.as_str()))?;
         for (at, name) in names.into_iter().enumerate() {
             if let Some((_, texts)) = path_texts.iter().find(|(own, _)| *own == name) {
+                // The value comes from the path, as in `year=2026`. `assign` converts these texts to the type of the
+                // column.
                 of_paths.insert(at, assign(&(Arc::new(texts.clone()) as ArrayRef), &columns[at], zone)?);
             } else {
                 inside.push((name, at));

@@ -3,6 +3,8 @@
 //!
 //! A decoder would collect a fixed number of rows for each batch, however large they are. So this module passes them
 //! the bytes, and ends a large batch early.
+//!
+//! `running()` fails if the statement was interrupted, for example by a cancel request or a timeout.
 
 use std::io::BufRead;
 

@@ -4,6 +4,8 @@
 //!
 //! [`accurate`] wraps such an aggregate under its own name. For each call, the wrapper either uses DataFusion's
 //! accumulator, or one from the folder `aggregates/`.
+//!
+//! The *typing pass* is the stage of the planner that gives each expression PostgreSQL's type and function.
 
 mod distinct_count;
 mod group_lists;

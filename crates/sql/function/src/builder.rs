@@ -2,8 +2,9 @@
 //! field of the result, and one computes a batch. That saves a struct and a trait implementation for each of our many
 //! small functions.
 //!
-//! A function can depend on one setting of the session, such as the time zone, which both closures receive. Each call
-//! first checks whether its statement was cancelled.
+//! The closures cannot capture anything. Instead, both receive the *setting* of the function, a text that is fixed when
+//! it is built, such as the time zone of the session or the name of an operator. Two functions are equal if their names
+//! and settings are. Each call first checks whether its statement was cancelled.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -30,7 +31,7 @@ pub struct Function {
     pub(crate) name: Cow<'static, str>,
     aliases: Vec<String>,
     signature: Signature,
-    /// The session setting that the function depends on, passed to `returns` and `call`.
+    /// The second argument of `returns` and `call`.
     pub(crate) setting: String,
     returns: Returns,
     call: Call,

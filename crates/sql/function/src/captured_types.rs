@@ -7,6 +7,11 @@
 //! - For all of them: the comparisons that their [`Comparison`] allows, a cast to `text`, the functions that
 //!   [`accepts_every_type`] names, and those whose signature has `any` or `asjson`.
 //! - For a [`CapturedType`]: the operators and functions in [`TABLES`].
+//!
+//! A *captured* database is one whose tables a source copies into Daybook. The *typing pass* is the stage of the
+//! planner that gives each expression PostgreSQL's type and function. Each row of the tables has signatures in
+//! PostgreSQL's types, in which `?` lets an argument be NULL, and a closure that computes one result. The `setting` of
+//! a function is a text that is fixed when its call is built, and that its closures get as their second argument.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! a call of [`checked_operator`].
 //!
 //! These are functions because the optimizer's rules for operators, such as `x * 1.0 = x`, change scales and NaNs.
+//!
+//! The call gets a NULL of the result type as a third argument, from which `type_of_last` derives its type.
+//! `with_setting` passes the name of the operator to `compute`.
 
 use std::sync::Arc;
 

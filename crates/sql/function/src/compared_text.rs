@@ -3,6 +3,9 @@
 //!
 //! DataFusion compares only bytes. So for `a = b` on `citext`, the planner compares the *keys* of both sides, which are
 //! their texts in lower case. [`ComparedText`] lists this conversion and the others. Each also accepts arrays.
+//!
+//! The comparison is stored in the metadata of the column's field. Each function gets its encoded form as `setting`, a
+//! text that is fixed when the call is built.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -139,6 +142,8 @@ pub(super) fn convert_array(values: &ArrayRef, each: &dyn Fn(&str) -> Result<Cow
     Ok(Arc::new(converted.collect::<Result<StringArray>>()?))
 }
 
+/// The error for a text that is not a value of its type. An enum has `ranks` only in the plan of a view that stores its
+/// keys.
 pub(super) fn invalid_value(comparison: &Comparison, text: &str) -> DataFusionError {
     match comparison {
         // The label can have been added after the query was planned. A materialized view stores an ordinary error with

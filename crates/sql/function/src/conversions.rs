@@ -22,7 +22,8 @@ use crate::fields::time_zone;
 use crate::text::outputs;
 use crate::{Function, Type, corrected, external, failure, numbers, work_limit};
 
-/// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`.
+/// Converts its first argument to the type of the second. Text has the type's output format, so true becomes `t`. The
+/// second argument is a NULL, of which only the type is used.
 static CONVERT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     Function::new(
         "daybook_convert",
@@ -80,6 +81,7 @@ pub fn correct_conversion(expr: Expr, schema: &DFSchema) -> Result<Transformed<E
             cast.expr.get_type(schema).ok().filter(|from| differs(from, to)).and_then(|_| converted(&cast.expr, to))
         }
         Expr::ScalarFunction(call) => function(call, schema).filter(|other| *other != expr),
+        // A `LIKE` whose pattern can be long becomes a call that limits its time and memory.
         Expr::Like(test) => work_limit::bounded_like(test),
         _ => None,
     };

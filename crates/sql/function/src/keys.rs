@@ -4,6 +4,9 @@
 //! DataFusion groups, joins and sorts by bytes. So the planner wraps such a value in a call from this file.
 //! [`comparison_key`] gives equal values equal bytes, and [`sort_key`] also gives them PostgreSQL's order. For example,
 //! `GROUP BY price` groups by the key, and returns one *representative* value of each group.
+//!
+//! `NUMERIC` is the binary Arrow type that holds a `numeric` without a precision, in which each value has its own
+//! scale.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! In PostgreSQL, each such result has its own number of decimal places, which Arrow's decimals cannot express. So the
 //! planner replaces these operations by [`numeric_call`]. It accepts numbers of any type, and computes with
 //! `daybook_value::Numeric`. Frequent operations first try the faster `small_numerics`.
+//!
+//! `NUMERIC` is the binary Arrow type that holds such values. DataFusion's planner first sees approximate types, in
+//! which the decimal type `STAND_IN` takes its place. Our *typing pass* then gives each expression its real type and
+//! function.
 
 use std::sync::Arc;
 

@@ -5,6 +5,8 @@
 //! `daybook_either(x, y)` are the columns that `USING` merges in an outer and an inner join; the typing pass replaces them.
 //! `daybook_single_row(rows, x)` is the value of a correlated subquery that could have several rows. `daybook_single_outer_row(rows)`
 //! makes a similar check of the outer rows.
+//!
+//! The *typing pass* is the stage of the planner that gives each expression PostgreSQL's type and function.
 
 use std::sync::Arc;
 

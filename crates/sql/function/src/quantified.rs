@@ -3,6 +3,8 @@
 //! The planner turns such an expression into single comparisons, but can do so only when the types of the elements are
 //! known. Until then, the plan has the call `daybook_quantified(operator, is_all, value, element, …)`. The typing pass
 //! of `sql/query` replaces it, so it is never computed.
+//!
+//! The *typing pass* is the stage of the planner that gives each expression PostgreSQL's type and function.
 
 use std::sync::Arc;
 

@@ -29,7 +29,8 @@ pub(super) use matcher::Pattern;
 /// The maximum size of the texts that `regexp_replace` returns for a batch of rows.
 const REPLACED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Each function with its parameters after the text and the pattern.
+/// Each function with its parameters after the text and the pattern. The planner uses `daybook_matches` for the
+/// operators `~` and `SIMILAR TO`, and `regexp_substring` for `substring(text FROM pattern)`.
 const FUNCTIONS: [(&str, &[&str]); 10] = [
     ("daybook_matches", &["flags"]),
     ("regexp_count", &["start", "flags"]),

@@ -38,6 +38,7 @@ fn text_field(name: &str) -> FieldRef {
     Arc::new(Field::new(name, DataType::Utf8, true))
 }
 
+/// A function without arguments that returns `value`. `with_setting` passes it to the closure, which cannot capture it.
 fn constant(name: &'static str, value: &str, aliases: &[&str]) -> Arc<ScalarUDF> {
     Function::new(
         name,

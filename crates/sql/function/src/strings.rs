@@ -1,5 +1,9 @@
 //! PostgreSQL's `format` and `unistr`, the forms of `concat` that take an array with `VARIADIC`, and the functions of
 //! `bytea`. Each is a row in a table with its signature and a closure that computes one result (see `overloads.rs`).
+//!
+//! A NULL argument gives NULL, unless its type in the signature ends in `?`. `...` repeats an argument, and `any`
+//! passes a value of any type as its text. `row.texts(n)` returns the elements of the array `n`, or else all arguments
+//! from `n` on.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::take;

@@ -1,6 +1,9 @@
 //! PostgreSQL's `to_char` for times and intervals: `to_char(at, 'YYYY-MM-DD')` gives `2026-01-31`. `patterns.rs` splits
 //! the pattern into keywords and text, and this file computes and pads the value of each keyword. The patterns for
 //! numbers are in `to_char_number.rs`.
+//!
+//! Each row of `TABLE` has a signature, and a closure that computes one result from the arguments in `row`. Timestamps
+//! are microseconds since 1970, and a `Span` has the months, days and microseconds of an interval.
 
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::Zone;

@@ -14,6 +14,7 @@ const KEYWORDS: &str = ", . 0 9 B C D EEEE FM G L MI PL PR RN SG SP S TH V";
 /// Limits the digits of a result.
 const PATTERN_BYTES_MAX: usize = 1000;
 
+/// Each row has a signature, and a closure that computes one result from the arguments in `row`.
 pub(super) const TABLE: FunctionTable = &[
     ("to_char(numeric, text) text", of_decimal),
     ("to_char(float8, text) text", |row| of_float(row, f64::DIGITS)),

@@ -18,6 +18,7 @@ use crate::time::{date, midnight, timestamp};
 
 const ROMAN_MONTHS: [&str; 12] = ["i", "ii", "iii", "iv", "v", "vi", "vii", "viii", "ix", "x", "xi", "xii"];
 
+/// Each row has a signature, and a closure that computes one result from the arguments in `row`.
 pub(super) const TABLE: FunctionTable = &[
     ("to_date_by_pattern(text, text) date", |row| date(parsed(row)?.0)),
     ("to_timestamp_by_pattern(text, text) timestamptz", |row| {

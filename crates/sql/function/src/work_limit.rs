@@ -122,7 +122,7 @@ pub(crate) fn total_product(args: &ScalarFunctionArgs) -> Result<usize> {
     Ok((0..args.number_rows).filter_map(product).fold(0, usize::saturating_add))
 }
 
-/// A call that replaces `test` if its pattern can be long.
+/// A call that replaces the `LIKE` or `ILIKE` in `test` if its pattern can be long.
 pub(crate) fn bounded_like(test: &Like) -> Option<Expr> {
     let constant = test.pattern.as_literal().map(|pattern| pattern.try_as_str().flatten().map_or(0, str::len));
     if constant.is_some_and(|bytes| bytes <= SHORT_PATTERN_BYTES_MAX) {

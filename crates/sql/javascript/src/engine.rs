@@ -141,7 +141,7 @@ fn evaluate<'js>(context: &Ctx<'js>, source: &str, file: &str) -> rquickjs::Resu
     context.eval_with_options(source, options)
 }
 
-/// Each argument is passed twice: `$1, $2, name, _2`.
+/// Each argument is passed twice, by number and by name: `$1, $2, name, $unnamed2`.
 fn parameter_list(definition: &ScriptDefinition) -> Result<String, CallError> {
     let mut names = Vec::from_iter((1..=definition.parameters.len()).map(|number| format!("${number}")));
     for (number, (name, _)) in (1..).zip(&definition.parameters) {

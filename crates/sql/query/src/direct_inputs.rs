@@ -5,6 +5,10 @@
 //! The query is not planned, because planning can fail for a materialized view that still runs: a later change of an
 //! input can have made its text ambiguous. The names can include too much, such as built-in functions, but never too
 //! little.
+//!
+//! A *definition* is an object of the catalog, such as a view, a function or a policy. Its *stored name* is `orders` in
+//! the schema `public`, and otherwise `sales.orders`. That of a function ends with `()`. An *event topic* is a topic
+//! that holds event streams.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

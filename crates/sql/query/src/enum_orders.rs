@@ -16,7 +16,9 @@ use daybook_value::Comparison;
 use crate::walk::plan::{rewrite, visit_plan_expressions};
 use crate::{Names, SqlError};
 
-/// If `is_maintained`, the keys can be stored, and so must remain valid when labels are added.
+/// Adds the labels. `is_maintained` is set for a materialized view, which can store the sort keys. They must remain
+/// valid when labels are added, so it uses *ranks*: numbers that sort like the labels, and that a new label does not
+/// change. Otherwise the key of a label is its position.
 pub(crate) fn insert(plan: LogicalPlan, names: &dyn Names, is_maintained: bool) -> Result<LogicalPlan> {
     let search = visit_plan_expressions(&plan, &mut |_, part| {
         let is_found = ComparedText::lacking_labels(part).is_some();

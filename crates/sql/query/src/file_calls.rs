@@ -54,7 +54,8 @@ impl FileCall {
     }
 }
 
-/// Returns the relations in [`FILES_SCHEMA`].
+/// Replaces the calls in `query`, and returns their relations. The query then names each by its index in that list, in
+/// the internal schema [`FILES_SCHEMA`].
 pub(crate) fn replace(query: &mut Query, names: &dyn Names) -> Result<Vec<Arc<dyn TableProvider>>, SqlError> {
     let mut calls = Calls { names, relations: Vec::new() };
     walk(query, &mut calls).break_value().map_or(Ok(calls.relations), Err)

@@ -9,6 +9,9 @@
 //!
 //! Invariant: every value has the shape of its column. A node or a function without a rule gives [`JsonShape::Unknown`],
 //! which is always correct.
+//!
+//! A *shape* is what is known about the structure of the values: their JSON type, and for objects the shapes of their
+//! fields. `JsonShape::Empty` is that of NULL, and `any_of` gives a shape that includes several others.
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Column, DFSchema, ScalarValue};

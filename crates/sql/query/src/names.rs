@@ -3,6 +3,10 @@
 //! This crate has no catalog and knows no users. A session implements the trait with scans that read at one position,
 //! and checks the user's rights there. The view engine implements it with inputs whose changes it can follow. So both
 //! use the same planner.
+//!
+//! A *position* is a place in the log. A *maintained* query is one whose result follows the changes of its inputs, as
+//! in a materialized view or a subscription. The *stored name* of a table is `orders` in the schema `public`, and
+//! otherwise `sales.orders`.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -46,6 +46,8 @@ pub(crate) const REPLACEMENTS: &[Replacement<PhysicalRule>] = &[
 ];
 
 pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
+    // Three workarounds for DataFusion: nested keys of sorts and windows are computed in a projection, the branches of
+    // a union get its column names, and both terms of a recursive query get the same metadata.
     let plan = nested_keys::as_columns(optimized.clone())?.data;
     let plan = union_names::restore(plan)?.data;
     let plan = recursive_annotations::align(plan)?;

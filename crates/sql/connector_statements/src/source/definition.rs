@@ -3,6 +3,10 @@
 //!
 //! The log stores a source as the text of its statement, with encrypted secrets. This file prints that text and the
 //! form that users see, and resolves the secrets when the source connects.
+//!
+//! A *connection* is a named object (`CREATE CONNECTION`) that has an address and credentials, so that a source need
+//! not list them. An option can also name a secret instead of containing it, as in `password_env` or `password_file`.
+//! The *policy* is the part of the server's configuration that says which of those may be read.
 
 use daybook_text::quoted;
 
@@ -82,6 +86,7 @@ impl SourceDefinition {
             connection: None,
         };
 
+        // This only checks the options. The parsed form is not kept.
         if !kind.is_mirror {
             DatabaseSource::of(&source)?;
         }
@@ -93,7 +98,8 @@ impl SourceDefinition {
         self.name == super::statement::PREVIEW_NAME
     }
 
-    /// The name from which the names of its topics, its slot and its publication are derived.
+    /// The name from which the names of its topics, its slot and its publication are derived. It is the name that the
+    /// source had before any rename, so that those names stay the same.
     pub fn first_name(&self) -> &str {
         self.options.values().get(FIRST_NAME_OPTION).unwrap_or(&self.name)
     }

@@ -3,6 +3,8 @@
 //! statement without depending on the connectors.
 //!
 //! A kind either captures the tables of a database, or is a *mirror*, which copies topics or streams unchanged.
+//!
+//! A *connection* is a named object (`CREATE CONNECTION`) from which a source can take its address and credentials.
 
 use std::fmt;
 
@@ -47,7 +49,8 @@ pub const MIRROR_OPTIONS: &[&str] = &["paused", "promotion"];
 /// Options whose names contain one of these can also be given as `X_env` or `X_file`.
 const SECRET_WORDS: &[&str] =
     &["connection", "brokers", "user", "password", "token", "secret", "access_key", "registry", "tls_"];
-/// The options of any source that decide who receives its secrets, or who can read them on the way.
+/// The options of any source that decide who receives its secrets, or who can read them on the way. A statement that
+/// changes one must give the stored secrets again, or it could send them to another server.
 pub(crate) const ADDRESS_OPTIONS: &[&str] = &[
     "auth",
     "brokers",

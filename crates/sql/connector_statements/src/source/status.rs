@@ -3,6 +3,9 @@
 //!
 //! A source runs only on the leader, which keeps the status in memory and sends it to the other members as JSON. The
 //! system tables show it, and queries get notices from it, for example while a table is still being copied.
+//!
+//! A *member* is a server of the cluster. A source writes the changes of each table to a topic. If it may have missed
+//! some, it *compares* the table with the database to repair the topic.
 
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +56,8 @@ pub struct SourceStatus {
     pub wal_retained_bytes: Option<u64>,
     /// How much more WAL the database retains before changes are lost, if it has a limit.
     pub spare_bytes: Option<u64>,
-    /// See also [`Self::all_omissions`].
+    /// What the source does not copy although its options select it, such as the updates of a table without a replica
+    /// identity. See also [`Self::all_omissions`].
     pub omissions: Vec<Omission>,
     /// The topics that get no changes until their tables are compared with the database, and whether the changes of all
     /// other tables wait for that too.

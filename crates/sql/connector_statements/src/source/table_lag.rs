@@ -5,6 +5,9 @@
 //!   `ADD COLUMN`, the rows lack the values of the new column until the source has caught up.
 //! - The changes of one table can wait while those of others continue, for example while it is compared with the
 //!   database. That matters only to a reader of several captured tables.
+//!
+//! A *captured* table is one that a source copies from another database, and a *sink* exports tables to another system.
+//! An LSN here is a position in Daybook's log, and not in that of the database.
 
 use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
@@ -53,11 +56,12 @@ impl TableLag {
         Self { values_until: OPEN, ..self }
     }
 
-    /// For a table that gets no more changes.
+    /// Removes the lag of changes, for a table that is no longer captured and so cannot catch up.
     pub(crate) fn of_values_only(self) -> Self {
         Self { changes_until: 0, ..self }
     }
 
+    /// Whether the table lags at `lsn`. `is_combined` says whether it is read together with another captured table.
     pub(crate) fn includes(self, lsn: u64, is_combined: bool) -> bool {
         lsn < self.values_until || (is_combined && lsn < self.changes_until)
     }

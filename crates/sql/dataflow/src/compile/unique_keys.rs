@@ -6,6 +6,9 @@
 //! Each operator also has a key (that of its [`super::Node`]). That key determines how a result is stored, so its rules
 //! cannot be improved without rebuilding existing views. The rules here find more keys, and no stored rows depend on
 //! them.
+//!
+//! A *changelog* is a topic that receives the changes of a materialized view, and a *sink* exports them to another
+//! system. A `Source` is what the caller knows about a scanned table, including its key.
 
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, Projection, TableScan};

@@ -6,6 +6,10 @@
 //!
 //! To tell the user which record has caused an error, `origins` traces the row back to its source. That is possible as
 //! far as the operators before it have no state.
+//!
+//! A *dataflow* is the graph of incremental operators (*nodes*) that maintains a materialized view, and a *step* is one
+//! update of it. Changes are rows with *weights*: +1 inserts a row, and -1 retracts it. A *source* is a node through
+//! which the changes of a table enter. Its `unfit_rows` are those with a value that does not fit its column.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! of the term are ordinary nodes of the dataflow. In a step, they first receive the changes of the tables, while the
 //! work table stays the same. Here they receive the changes of the work table, while the tables stay the same. Their
 //! output goes back to the `Recursive` operator, which decides on the next change of the work table.
+//!
+//! A *dataflow* is the graph of incremental operators (*nodes*) that maintains a materialized view, and a *step* is one
+//! update of it. A `ZBatch` is a batch of inserted and retracted rows, and a `Failure` reports a row over which an
+//! expression has failed.
 
 use hashbrown::HashMap;
 

@@ -4,6 +4,9 @@
 //!
 //! Each operator declares its growth for an input that grows with every record. This file limits that by the growth of
 //! its real inputs. For example, a join of two tables with keys grows only with their keys.
+//!
+//! The operators of a materialized view are *nodes*, and each comes after its inputs. A *source* is the node through
+//! which the changes of a table enter. `Growth` is ordered from `Bounded` to `WithRows`.
 
 use crate::Growth;
 use crate::compile::{Node, NodeOperator};
@@ -24,6 +27,7 @@ pub(super) fn of_nodes<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<Growth>
             }
         };
 
+        // A node with `closing` deletes the state of each time window that has ended.
         states.push(if node.closing.is_some() { Growth::Bounded } else { operator.growth().min(of_inputs) });
         outputs.push(operator.output_growth().min(of_inputs));
     }

@@ -26,10 +26,13 @@ impl Operator for Filter {
         keep(input, as_boolean_array(&holds)?)
     }
 
+    /// The caller takes out the rows over which these expressions fail, and reports them as errors of the view.
     fn row_expressions(&self, _input: usize) -> Vec<Arc<dyn PhysicalExpr>> {
         vec![Arc::clone(&self.predicate)]
     }
 
+    /// Says which output rows can be wrong if an expression has failed for an input row, so that only reads of those
+    /// fail.
     fn effect(&self, _input: usize) -> Effect {
         Effect::Filter(Arc::clone(&self.predicate))
     }

@@ -52,7 +52,8 @@ impl Operator for FlatMap {
         Ok(ZBatch::concat(&self.output, parts)?)
     }
 
-    /// Each element gets a copy of the other columns of its row.
+    /// Estimates the size of the output, so that the caller can divide a large input. Each element gets a copy of the
+    /// other columns of its row.
     fn added_bytes(&self, input: &ZBatch) -> Result<usize, DataflowError> {
         let mut lists: Vec<&ListArray> = Vec::new();
         let mut texts = Vec::new();
@@ -75,6 +76,8 @@ impl Operator for FlatMap {
         Ok((0..input.len()).map(of_row).fold(0, usize::saturating_add))
     }
 
+    /// If an expression has failed for an input row, only the output rows with its values in the copied columns can be
+    /// wrong.
     fn effect(&self, _input: usize) -> Effect {
         Effect::copying(self.copied.iter().copied())
     }

@@ -34,6 +34,7 @@ impl Operator for Project {
         Ok(ZBatch { rows, weights: input.weights.clone() })
     }
 
+    /// Estimates what a step would add to `input`. The caller divides an input for which that is too much.
     fn added_bytes(&self, input: &ZBatch) -> Result<usize, DataflowError> {
         let samples = (input.len() / ROWS_PER_SAMPLE).min(SAMPLES_MAX);
         let columns = self.expressions.iter().zip(self.schema.fields());
@@ -57,6 +58,8 @@ impl Operator for Project {
         self.expressions.clone()
     }
 
+    /// Says which output rows can be wrong if an expression has failed for an input row, so that only reads of those
+    /// fail.
     fn effect(&self, _input: usize) -> Effect {
         Effect::computing(&self.expressions)
     }

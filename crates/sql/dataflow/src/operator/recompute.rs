@@ -23,6 +23,7 @@ use crate::state::{Cache, Entry, Group, OperatorState};
 use crate::{DataflowError, Effect, ZBatch, step_memory};
 
 pub(crate) struct Recompute {
+    /// DataFusion's operator. It is planned once, and runs over the rows that it is given.
     pub plan: SlotPlan,
     pub keys: Vec<Arc<dyn PhysicalExpr>>,
     /// What the operator evaluates over each row, other than the keys.
@@ -39,6 +40,7 @@ pub(crate) struct Recompute {
     pub is_aggregate: bool,
     /// Whether empty input produces output, as in a global aggregate.
     pub is_global: bool,
+    /// The stored input rows of each key, each with its *weight*, which is its number of copies.
     pub rows: Cache<Group>,
 }
 
@@ -140,6 +142,7 @@ impl Operator for Recompute {
         let deferred = Vec::from_iter(keys.drain(count..).filter_map(|key| changed.remove(key)).flatten());
         context.limit.defer(0, input, &deferred, usize::MAX)?;
 
+        // Before the first step of a view, the output is empty, so there is nothing to retract.
         let before = if first { ZBatch::empty(Arc::clone(&self.output)) } else { self.run(&keys, -1)? };
         for (key, indices) in &changed {
             self.rows.update(key, |group| {
@@ -168,6 +171,7 @@ impl Operator for Recompute {
         vec![&mut self.rows]
     }
 
+    /// Says which output rows can be wrong if an expression has failed for an input row: those with its key.
     fn effect(&self, _input: usize) -> Effect {
         if self.is_aggregate { Effect::computing(&self.keys) } else { Effect::within_partition(&self.keys) }
     }

@@ -4,6 +4,11 @@
 //! that commits later, and must not bring the row back. But remembering all deleted keys would make the state grow
 //! without limit. So `LastRows` adds each deletion here, and removes the oldest ones when its owner knows that no such
 //! change can follow.
+//!
+//! A *keyed table* has the last row of each key of a topic, and `LastRows` is the state in which a materialized view
+//! keeps these rows. The queue is a `Sorted`, which keeps byte strings in order. Its `put` takes the name of a queue, a
+//! string, a count and a value, and removes the string if the count is 0. `time_prefix` and `split_time` encode and
+//! decode any `i64` so that its bytes sort, also an offset.
 
 use super::{Cache, LastRow, RowVersion, Sorted, StateError, split_time, time_prefix};
 use crate::{Arena, KeyedChange};

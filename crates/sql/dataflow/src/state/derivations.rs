@@ -5,6 +5,10 @@
 //! copies no longer produces them, they must be retracted (`excess`). If an earlier iteration produces the row, or if
 //! none is accepted, it must be accepted there (`waiting`). A single count would be wrong, because the rows of a cycle
 //! keep producing each other.
+//!
+//! For example, if `a` leads to `b` and `b` to `a`, both rows are still produced after the only edge into that cycle is
+//! deleted, but only by later iterations. `Entry` is the trait through which the cache of an operator loads the value
+//! of a key from the key-value store, and saves it there.
 
 use daybook_kv::{KvTable, TablesBatch};
 

@@ -3,6 +3,9 @@
 //! keys. One step of the view takes a limited number, and the rest remain as a backlog.
 //!
 //! The keys that one step adds for one time share a stored row, so a key costs little more than its bytes.
+//!
+//! The queue is a `Sorted`, a stored B+ tree of byte strings (*rows*) for each key. Only its empty key is used. Each
+//! row is a time, encoded so that its bytes sort, followed by keys of the operator.
 
 use daybook_kv::TablesBatch;
 

@@ -28,7 +28,8 @@ impl Timers {
         self.queue.add(Vec::from_iter(rounded.collect::<hashbrown::HashSet<_>>()))
     }
 
-    /// Removes the timers before the watermark. Returns the watermark and their keys.
+    /// Removes timers before the watermark, and returns the watermark and their keys. One call takes a limited number,
+    /// and `has_backlog` says whether others are due.
     pub fn take_due(&mut self, times: &Times) -> Result<(i64, Arena), StateError> {
         let watermark = self.watermark.at(&times.watermarks_us).unwrap_or(i64::MIN);
         Ok((watermark, self.queue.take(watermark)?))

@@ -3,6 +3,9 @@
 //! The file is untrusted. Parquet's decoder follows the schema by recursion, and reserves memory for whatever the
 //! footer declares, so a small file could end the process. The size of the footer and the depth of the schema are
 //! therefore checked first.
+//!
+//! The constants of the type `Kind` describe structs of parquet.thrift by the types of their fields, in the order of
+//! the ids from 1. `read_struct` refuses a field of another type, so that it finds the same values as the decoder.
 
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 

@@ -3,6 +3,9 @@
 //!
 //! A few bytes can stand for gigabytes: through the size in a page header, a compressed stream, a long dictionary entry or
 //! prefix that every row repeats, or a run of list elements. Each of these is measured or bounded here.
+//!
+//! `read_struct` reads a Thrift struct whose fields must have the listed types. Of its result, `field(n)` returns the
+//! field with the id `n` in parquet.thrift, and `count(n)` returns it as a number that is not negative.
 
 use std::io::{self, Read};
 use std::sync::Arc;

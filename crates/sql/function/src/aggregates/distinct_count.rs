@@ -1,6 +1,9 @@
 //! `count(DISTINCT x)` with `GROUP BY`, for uuids, texts, times and other values that are not integers.
 //!
 //! For these types, DataFusion creates one hash table for each group. Here, one table has all pairs of a group and a value.
+//!
+//! The partial state of a group is the list of its distinct values. `Selection` leaves out NULLs and the rows that
+//! `FILTER` rejects. `Arrangement` sorts the pairs by group, and renumbers the groups that are not emitted yet.
 
 use std::sync::Arc;
 

@@ -109,6 +109,7 @@ struct GroupTotals {
     large_bytes: usize,
 }
 
+/// A `SmallNumeric` has its digits in 128 bits, and needs no allocation. A total becomes `Large` when it does not fit.
 #[derive(Clone)]
 enum GroupTotal {
     Empty,

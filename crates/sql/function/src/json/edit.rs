@@ -1,6 +1,9 @@
 //! PostgreSQL's functions and operators that return a changed copy of a JSON value, such as `jsonb_set`,
 //! `jsonb_insert`, `jsonb_strip_nulls` and `jsonb_pretty`. Each is a row in a table of signatures (`overloads.rs`).
 //! JSON is stored as text, so most of them parse it into a tree, change that, and print it again.
+//!
+//! The closure after a signature computes one result, and reads the arguments by position, as in `row.text(0)`. A NULL
+//! argument gives NULL, unless its type ends in `?`.
 
 use std::collections::HashSet;
 

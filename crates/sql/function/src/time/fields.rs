@@ -4,6 +4,11 @@
 //!
 //! A field is computed as an exact fraction. `extract` returns that as a decimal, and `date_part` as a
 //! `double precision`, as in PostgreSQL.
+//!
+//! If a kernel returns `None`, the closure in `TABLE` computes each row instead. Dates are days since 1970, and times
+//! are microseconds. A `Unit` is a number of months, days or microseconds, so a week is `Days(7)` and a year
+//! `Months(12)`. `Cells` is the typed column of an argument. `moved` changes a finite time and checks the range of the
+//! result, and leaves an infinity as it is.
 
 use std::borrow::Cow;
 use std::sync::Arc;

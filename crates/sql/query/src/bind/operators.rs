@@ -5,6 +5,10 @@
 //! A *captured* type is one that comes from a PostgreSQL source and is stored as text, such as a range or `hstore`.
 //! Only an *annotation* in the metadata of the field tells it from text. `STAND_IN` is the decimal type that stands for
 //! `numeric` without a precision until the typing pass.
+//!
+//! The *typing pass* is the later stage of the planner that gives each expression PostgreSQL's type and function.
+//! `overloaded(name, zone)` is our function with that name, which chooses among its signatures by the types of the
+//! arguments.
 
 use std::sync::Arc;
 

@@ -1,6 +1,9 @@
 //! Tells DataFusion's planner which Arrow type a PostgreSQL type name means, in casts such as `x::numeric` or
 //! `x::uuid`. It covers the names that DataFusion does not know or reads differently. Several of these types are stored
 //! as text, with a note in the metadata of the field.
+//!
+//! The *typing pass* is the later stage of the planner that gives each expression PostgreSQL's type and function. Until
+//! then, the decimal type `STAND_IN` stands for `numeric` without a precision.
 
 use std::sync::Arc;
 
@@ -89,6 +92,7 @@ impl TypePlanner for PostgresTypes {
         {
             return Ok(Some(field));
         }
+        // This internal name marks a cast like that in `code = $1::varchar`, which ORMs write for every string.
         if matches!(sql_type, SqlType::Custom(name, _) if name.to_string() == COMPARED_VARCHAR) {
             return Ok(Some(Arc::new(Field::new(COMPARED_VARCHAR, DataType::Utf8, true))));
         }

@@ -31,6 +31,7 @@ pub(super) fn replace(plan: LogicalPlan) -> Result<LogicalPlan> {
             return Err(failure(sqlstate::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message));
         }
 
+        // `range.last` is the number of the last wanted row, which is the offset plus the count.
         let range = RowRange::of(&Limit { fetch: Some(Box::new(count.clone())), ..limit.clone() })?;
         // With a count of 0, there is no last row that others could be tied with.
         let last =

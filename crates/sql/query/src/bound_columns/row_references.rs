@@ -6,6 +6,9 @@
 //! 1. The row gets a copy of each column, with another name.
 //! 2. The word is replaced by the copy. If the plan then has fewer references to the original columns, the word was one.
 //! 3. With all these words replaced, the plan must have no such reference.
+//!
+//! A *policy* is a rule of row-level security (`CREATE POLICY`). Its condition is stored as text. For these plans,
+//! `context.unfiltered` stands for the table without its policies, which a query finds in `UNFILTERED_SCHEMA`.
 
 use std::sync::Arc;
 
@@ -43,7 +46,8 @@ impl<'a> RowProbe<'a> {
         Self { context, alias, row }
     }
 
-    /// The indexes of the tokens. `None` if changing tokens cannot adapt the condition to other columns.
+    /// The indexes of the tokens of `condition` that name a column of the row. `None` if changing tokens cannot adapt
+    /// the condition to other columns.
     pub fn references_in(&self, condition: &PolicyCondition) -> Option<Vec<usize>> {
         let text = condition.text();
         let mut candidates = name_tokens(text)?;

@@ -24,7 +24,10 @@ impl OptimizerRule for JoinUncorrelated {
         Some(ApplyOrder::TopDown)
     }
 
+    /// `with_joins` calls the closure for each scalar subquery of `node`. `join_results` joins the rows of that
+    /// subquery to the input, and returns an expression that fails if there are several.
     fn rewrite(&self, node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        // Only the optimizer of a materialized view turns this option off.
         let is_view = !config.options().optimizer.enable_physical_uncorrelated_scalar_subquery;
         if !is_view || !matches!(node, LogicalPlan::Filter(_) | LogicalPlan::Projection(_)) {
             return Ok(Transformed::no(node));

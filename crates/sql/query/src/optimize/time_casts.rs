@@ -35,6 +35,7 @@ impl AnalyzerRule for TimeCasts {
             if !to.is_temporal() || from == to || from == Type::Null {
                 return Ok(Transformed::no(expr));
             }
+            // Our function with the name of the type, such as `date(…)`, does the cast.
             let converted = overloaded(to.name(), zone).call(vec![(*cast.expr).clone()]);
             converted.cast_to(cast.field.data_type(), schema).map(Transformed::yes)
         })

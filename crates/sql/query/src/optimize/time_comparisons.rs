@@ -73,6 +73,8 @@ fn of_column(comparison: &Expr, schema: &DFSchema) -> Option<Expr> {
     let (op, constant) = match column.get_type(schema).ok()? {
         DataType::Timestamp(TimeUnit::Microsecond, None) => (op, ScalarValue::TimestampMicrosecond(Some(local), None)),
         DataType::Date32 => {
+            // A date is its midnight. If the constant is later in its day, `day < constant` includes that day, and `day
+            // >= constant` excludes it.
             let op = match op {
                 _ if local % DAY_MICROS == 0 => op,
                 Lt | LtEq => LtEq,

@@ -46,6 +46,7 @@ pub(super) fn positional(function: &mut Function) -> Result<(), SqlError> {
         function.name = vec![Ident::new(name)].into();
         return Ok(());
     }
+    // `parameters` looks up the signature of one of our functions. A `label` there is the name of a parameter.
     let labeled = parameters(&name).filter(|all| all.iter().all(|each| !each.label.is_empty()));
     let (Some(parameters), FunctionArguments::List(list)) = (labeled, &mut function.args) else { return Ok(()) };
     let invalid = || {

@@ -26,10 +26,12 @@ impl Pass for Labels {
             Expr::Cast { expr: operand, data_type, .. } if !matches!(**operand, Expr::Value(_)) => {
                 data_type.to_string()
             }
+            // An earlier rewrite has wrapped each scalar subquery in a call of `OPTIONAL`.
             Expr::Function(function) if function.name.to_string() == OPTIONAL => function.args.to_string(),
             _ => return ControlFlow::Continue(()),
         };
         let value = std::mem::replace(expr, Expr::value(Value::Null));
+        // This function returns its first argument unchanged.
         *expr = call("daybook_labeled", vec![value, Expr::value(Value::SingleQuotedString(label))]);
         ControlFlow::Continue(())
     }

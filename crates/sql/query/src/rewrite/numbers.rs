@@ -3,6 +3,8 @@
 //! A constant such as `1e40` is exact in PostgreSQL, but does not fit an Arrow decimal, so it is read as our `numeric`.
 //! And the typing pass removes the casts that the planner adds to `VALUES`, so the casts that the user has written
 //! there are marked.
+//!
+//! The *typing pass* is the later stage of the planner that gives each expression PostgreSQL's type and function.
 
 use datafusion::sql::sqlparser::ast::{
     DataType, ExactNumberInfo, Expr, Query, SelectItem, SetExpr, Value, ValueWithSpan,

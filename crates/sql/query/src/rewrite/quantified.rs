@@ -1,6 +1,10 @@
 //! Rewrites `ANY` and `ALL` over a written array as separate comparisons: `x < ALL (ARRAY[a, b])` becomes
 //! `x < a AND x < b`. That gives PostgreSQL's result for NULL with every operator. `BETWEEN SYMMETRIC`, which
 //! DataFusion lacks, is expanded in a similar way.
+//!
+//! The *typing pass* is the later stage of the planner that gives each expression PostgreSQL's type and function. The
+//! comparisons have copies of `x`, so `check_repeatable` refuses an operand that is random or too large. `columns`
+//! recognizes a row such as `(a, b)`.
 
 use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
 use datafusion::sql::sqlparser::ast::{Expr, Value};
@@ -80,6 +84,7 @@ fn is_null(value: &Expr) -> bool {
     matches!(value, Expr::Value(own) if own.value == Value::Null)
 }
 
+/// The elements of `ARRAY[…]` with one dimension, or of a text such as `'{1,2}'`. `None` for any other expression.
 pub(super) fn elements(value: &Expr) -> Result<Option<Vec<Expr>>, SqlError> {
     match value {
         Expr::Nested(inner) => elements(inner),

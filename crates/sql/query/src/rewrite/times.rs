@@ -25,6 +25,7 @@ pub(super) fn rewrite(expr: &mut Expr) -> Result<(), SqlError> {
         }
         Expr::Extract { field, expr: time, .. } => {
             let field = field.to_string().trim_matches(['\'', '"']).to_lowercase();
+            // The digit in the name is the number of decimal places of the result.
             let function = match (Unit::named(&field), &*field) {
                 (Some(Unit::Micros(1_000_000)), _) | (_, "epoch") => "extract6",
                 (Some(Unit::Micros(1000)), _) => "extract3",
@@ -95,6 +96,7 @@ fn number(value: u64) -> Expr {
     Expr::value(Value::Number(value.to_string(), false))
 }
 
+/// The start and the end of one side of `OVERLAPS`. The start is copied, so it must not be random or too large.
 fn period(row: &Expr) -> Result<[Expr; 2], SqlError> {
     let Some(columns) = rows::columns(row).filter(|columns| columns.len() == 2) else {
         return Err(SqlError::syntax("each side of OVERLAPS needs a start, and an end or a length"));

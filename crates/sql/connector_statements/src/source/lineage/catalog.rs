@@ -3,6 +3,10 @@
 //!
 //! After each such read, the source updates which tables its masks and row conditions apply to (`observe.rs`,
 //! `row_rules.rs`), and that needs many of these lookups.
+//!
+//! A *source* copies tables of another database into the log. A *mask* hides the values of a column, and a *row
+//! condition* selects the rows to copy. `TableFacts` describes one table. Its id is 0 if the database has no ids, and
+//! its `parents` are the tables from which it inherits, or of which it is a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,9 @@
 //!
 //! Suppose that the condition is `region = 'eu'`, and that the columns `region` and `origin` exchange their names. The
 //! database must then be asked for `origin = 'eu'`.
+//!
+//! A *source* copies (*captures*) tables of another database into the log. `TableFacts` is a table as the catalog of
+//! that database describes it now. `references` finds the words of a condition that can name a column.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,7 @@ pub(super) struct BoundCondition {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct BoundColumn {
+    /// The name that the text of the condition uses.
     written: String,
     /// The last name that it had. If it is dropped, the column that gets this name succeeds it.
     name: String,

@@ -3,6 +3,10 @@
 //! *withheld*.
 //!
 //! Such a column stays withheld when its expression is removed, because it keeps its values.
+//!
+//! A *source* copies the tables of another database into the log. `Followed` has the withheld columns of one table,
+//! which the source tracks through renames. The *origin* of such a column is the name that it had when it was first
+//! withheld, and `has_had` accepts both that name and the present one.
 
 use super::{Followed, FollowedColumn, is_same_name};
 

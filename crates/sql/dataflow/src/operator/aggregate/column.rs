@@ -5,6 +5,9 @@
 //! afterwards. If no call has changed, it removes both again. This file computes a value from the stored totals, such
 //! as an average from a sum and a count, with the same rounding and overflow as a query. `finish` converts the values
 //! to an Arrow array.
+//!
+//! `Kind` says which function a call is. `Sum` has the totals of one call in one group, and its `carry` is not 0 if the
+//! sum exceeds 128 bits. An `Extreme` has the type and the encoding of the values of `min`, `max` or a percentile.
 
 use std::sync::Arc;
 

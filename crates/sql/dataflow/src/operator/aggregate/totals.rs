@@ -3,6 +3,9 @@
 //!
 //! All sums are exact, also for floats and beyond 128 bits. Retracting a row therefore restores exactly the earlier
 //! totals, and a sum that was too large for its type becomes valid again when the large value is deleted.
+//!
+//! `Entry` is the trait through which the cache of an operator loads the value of a key from the key-value store, and
+//! saves it there. The *weight* of a row is +1 if it is inserted and -1 if it is retracted.
 
 use datafusion::arrow::datatypes::i256;
 use daybook_kv::{KvTable, TablesBatch};

@@ -3,6 +3,10 @@
 //!
 //! A row can change its own output and that of its partners. In `customers LEFT JOIN orders`, an order also decides
 //! whether its customer appears with NULLs. So the columns of a side are known only if the other side has no output of its own.
+//!
+//! `Side::keep` says which rows a side outputs on its own, outside of pairs, such as the unmatched rows of an outer
+//! join. `Effect::Columns` lists the known output columns, each as its index and the expression that computes it from
+//! the failing row or pair.
 
 use super::{Side, SideOutput};
 use crate::affected_rows::{Effect, column, column_index};
@@ -17,6 +21,7 @@ pub(super) fn of_row<Rows>(sides: [&Side<Rows>; 2], pairs: bool, input: usize) -
     if theirs.keep == SideOutput::Nothing {
         columns.extend((0..mine.width).map(|index| (starts[input] + index, column(index))));
     }
+    // Each affected output row then has a row of the other side, whose keys equal those of the failing row.
     if mine.keep == SideOutput::Nothing {
         let keys = theirs.keys.iter().zip(mine.keys.iter().cloned());
         columns.extend(keys.filter_map(|(their_key, key)| Some((starts[1 - input] + column_index(their_key)?, key))));

@@ -6,6 +6,10 @@
 //! `operator/window.rs` then computes all runs of a step together.
 //!
 //! No row is affected in more than one run.
+//!
+//! A *step* is one update of a materialized view. `Sorted` stores the rows of each partition in their order. Equal rows
+//! are *copies* of one stored row, whose `weight` is their number. A `Walk` from `reach.rs` says for each further row
+//! whether it is affected, is only read by an affected row, or is not needed.
 
 use std::ops::Range;
 

@@ -66,7 +66,8 @@ impl Piece {
 }
 
 /// The context for a join of a [`Piece`]. Its memory pool refuses nothing, because the piece is known to fit. It has no
-/// functions, because a join looks up none.
+/// functions, because a join looks up none. `largest_scan` is the estimated number of rows in the largest scan of the
+/// query, or 0.
 pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskContext> {
     let mut runtime = RuntimeEnv::clone(&context.runtime_env());
     runtime.memory_pool = Arc::new(Granting(Arc::clone(context.memory_pool())));

@@ -4,6 +4,8 @@
 //!
 //! The `Scope` has the columns of the `FROM` clause. It is *partial* if some of them are unknown, so that any name
 //! could be an input column.
+//!
+//! `bare_name` returns the name of a column without a qualifier, and `item_name` that of an item of the select list.
 
 use datafusion::sql::sqlparser::ast::{Distinct, Expr, GroupByExpr, Select, SelectItem, Value};
 use daybook_text::sqlstate;

@@ -5,6 +5,9 @@
 //! with an invisible suffix, and an enclosing query restores its name after the sort.
 //!
 //! The `Scope` has the columns of the `FROM` clause. It is *partial* if some of them are unknown.
+//!
+//! `keys` lists the expressions of both clauses. `bare_name` returns the name of a column without a qualifier,
+//! `column_name` also that of one with a qualifier, and `item_name` that of an item of the select list.
 
 use std::collections::{HashMap, HashSet};
 

@@ -2,6 +2,10 @@
 //!
 //! PostgreSQL lets an inner `WITH` query hide an outer one with the same name, but DataFusion's planner refuses that.
 //! So the inner one gets a *marked* name, with an invisible suffix, and the references to it are rewritten.
+//!
+//! The `Resolver` walks a syntax tree before it is planned. Its list `with` has the visible `WITH` queries, innermost
+//! last. Its method `query` resolves a query and returns the names of its columns, or `None` if only the planner can
+//! determine them. `renamed` applies the column list of an alias to those names, and `output_name` removes a mark.
 
 use datafusion::sql::sqlparser::ast::{SetExpr, With};
 
@@ -26,6 +30,7 @@ impl Resolver<'_> {
                 name = marked(&name, outer);
                 named.alias.name = quoted(&name);
             }
+            // A recursive query is visible in its own body, with the columns of its first term.
             if with.recursive
                 && let SetExpr::SetOperation { left, .. } = &*named.query.body
             {
