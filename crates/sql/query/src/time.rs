@@ -86,6 +86,8 @@ impl ScalarUDFImpl for TimeCondition {
 
 /// A column and an offset whose sum is at most `time`, or at most each element if `time` is a list.
 fn lower_bound(time: &Expr, schema: &DFSchema) -> Option<(usize, i64)> {
+    // For example, `date_trunc('hour', at)` is at least `at` minus one hour plus a microsecond. `tumble`, `hop` and
+    // `cumulate` compute the bounds of time windows. The offsets of nested calls add up.
     let mut uses_local_days = false;
     let (inner, offset_us) = match time {
         Expr::Column(column) => return Some((schema.maybe_index_of_column(column)?, 0)),

@@ -1,4 +1,5 @@
-//! The state that all stages use. Nothing here plans or runs a client's statement.
+//! The state that all stages of a statement use, from planning and the checks of rights to its execution. Nothing here
+//! plans or runs a client's statement.
 //!
 //! - Of a node: `engine_context`, `options`, `members` (the connections for forwarded queries), `commit_turns`, and the caches
 //!   `owner_cache`, `check_constraints`, `recent_role` and `stale_source_notices`. `statement_statistics` has the cost of

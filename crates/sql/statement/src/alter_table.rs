@@ -16,14 +16,14 @@ pub enum TableAction {
         column: String,
         definition: String,
     },
-    /// `SET (append_only = false)`.
+    /// `SET (append_only = false)`, which allows `UPDATE` and `DELETE` on a table without a key.
     AllowRemovals,
     DropColumn {
         column: String,
         if_exists: bool,
         cascade: bool,
     },
-    /// Makes the table use the latest schemas of its subjects.
+    /// Makes the table use the latest schemas that the schema registry has for its records.
     RefreshSchema,
     RenameColumn {
         column: String,

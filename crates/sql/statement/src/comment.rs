@@ -18,6 +18,7 @@ pub struct Comment {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommentTarget {
+    /// An object with its own entry in the catalog. There, the name of a schema ends with a period.
     Definition(DefinitionKind),
     Column(String),
     Policy(String),

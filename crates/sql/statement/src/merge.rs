@@ -43,7 +43,7 @@ pub(super) fn follows_with(mut words: TokenCursor<'_>) -> bool {
     words.sees(&["MERGE", "INTO"])
 }
 
-/// The writes that insert come last.
+/// Returns one write for each clause that is not `DO NOTHING`. Those that insert come last.
 pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> {
     let tokens = words.remaining();
     let parameters = parameters_in(tokens);

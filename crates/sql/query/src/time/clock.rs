@@ -146,8 +146,9 @@ pub fn is_in(predicate: &Expr) -> bool {
     predicate.exists(|part| Ok(ClockComparison::of(part).is_some())).unwrap_or(true)
 }
 
-/// Whether common subexpressions must stay in their filter. A projection cannot compute a comparison with the clock, and it
-/// would compute a term that can fail for the rows that a condition on time excludes.
+/// Whether DataFusion must not move the common subexpressions of a filter into a projection below it. A projection
+/// cannot compute a comparison with the clock, and it would compute a term that can fail for the rows that a condition
+/// on time excludes.
 pub(crate) fn guards_a_term(plan: &LogicalPlan) -> bool {
     has_node(plan, |node| {
         let LogicalPlan::Filter(filter) = node else { return false };

@@ -3,6 +3,9 @@
 //! Both are stored as text. They differ from it only in an *annotation* in the metadata of the field, which DataFusion
 //! often loses. But `a || b` merges two `jsonb` objects, and concatenates two texts. So this file chooses operators by
 //! the annotation, and restores it on results such as that of a `CASE` or a `UNION`.
+//!
+//! The *typing pass* (`typing.rs`) rebuilds DataFusion's plan with PostgreSQL's rules for types. A *key* is a value
+//! whose bytes compare as PostgreSQL compares the `jsonb`. An `Operand` is an expression with the schema of its input.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -20,6 +23,8 @@ use super::repeated::check_repeatable;
 use super::{compared_text, uuids};
 use crate::walk::plan::columns;
 
+/// The functions behind `->`, `->>`, `#>` and `#>>` for `json`. These operators arrive here as calls of the `jsonb`
+/// variants.
 const GETTERS: [&str; 4] = ["json_get", "json_get_text", "json_get_path", "json_get_path_text"];
 
 /// Chooses the operators and casts whose meaning depends on the annotation.

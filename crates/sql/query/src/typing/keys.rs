@@ -4,6 +4,9 @@
 //! For example, the `numeric` values 1.0 and 1.00 are equal but have different bytes, and so do the floats 0 and -0.
 //! The key is a function of the value whose result Arrow compares correctly. Types without such a difference are left
 //! as they are, so that scans can still use their conditions.
+//!
+//! `compared_text` handles texts that have a comparison of their own, such as an enum, which sorts in the order of its
+//! labels. An `Operand` is an expression with the schema of its input.
 
 use std::mem::take;
 

@@ -5,8 +5,8 @@
 //! refuses the expressions whose result would wrongly keep it.
 //!
 //! The *typing pass* (`typing.rs`) rebuilds DataFusion's plan with PostgreSQL's types. It recognizes a `char(n)` by the
-//! entry `PADDED_KEY` in the metadata of its field, which has the length. For example, with `code char(3)`, `code = 'a
-//! '` becomes `rtrim(code) = rtrim('a ')`.
+//! entry `PADDED_KEY` in the metadata of its field, which has the length. For example, if `code` is a `char(3)`, then
+//! `code = 'a'` becomes `rtrim(code) = rtrim('a')`.
 
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};

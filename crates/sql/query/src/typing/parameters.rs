@@ -1,6 +1,9 @@
 //! Parameters whose type the planner could not infer.
 //!
 //! The client sends them as text. PostgreSQL gives them the type of the other operands, so they are converted to it here.
+//!
+//! For example, a text `$1` that is combined with an integer column is cast to an integer. An `Operand` is an
+//! expression with the schema of its input.
 
 use std::mem::take;
 

@@ -3,6 +3,9 @@
 //! Our `numeric` is encoded as bytes, but the planner accepts arithmetic only on Arrow's number types. So it sees such
 //! a column as a decimal. It also refuses `VALUES` whose rows differ in the metadata of their fields, so it sees
 //! `varchar` as `text`.
+//!
+//! The *typing pass* (`typing.rs`) rebuilds DataFusion's plan with PostgreSQL's rules for types. It runs after that
+//! planner, and calls [`original`] for each scan.
 
 use std::any::Any;
 use std::sync::Arc;

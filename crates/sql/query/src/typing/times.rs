@@ -12,6 +12,8 @@ use daybook_text::sqlstate;
 
 use super::numbers::{Operand, element, type_of, with_element};
 
+/// Casts all operands to the greatest of their temporal types, in the order of [`Type`]. For example, a `date` beside a
+/// `timestamp` becomes a `timestamp`.
 pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
     let kinds: Vec<_> = operands.iter().map(|(value, schema)| type_of(value, schema)).collect();
     let elements = kinds.iter().map(element).filter(|kind| kind.is_temporal());
@@ -24,6 +26,7 @@ pub(super) fn unify(operands: &mut [Operand<'_>]) -> Result<()> {
         if kind == common || kind.is_null() || has_arrays && (from == to || !element(kind).is_temporal()) {
             continue;
         }
+        // `cost` is `None` if PostgreSQL has no implicit cast between the two types.
         if from.cost(&to).is_none() {
             return Err(failure(
                 sqlstate::DATATYPE_MISMATCH,

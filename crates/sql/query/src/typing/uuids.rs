@@ -3,6 +3,9 @@
 //! results here.
 //!
 //! A UUID is stored in lower case with hyphens, so a constant must get that form before it is compared with one.
+//!
+//! The *typing pass* (`typing.rs`) rebuilds DataFusion's plan with PostgreSQL's rules for types. `uuid_input` is the
+//! function that converts a text to this form, and its result has the annotation.
 
 use std::mem::take;
 

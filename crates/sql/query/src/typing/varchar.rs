@@ -8,6 +8,10 @@
 //! ```
 //!
 //! The planner has one type for both. So the field of a column has an annotation, and a cast has a marker.
+//!
+//! The *annotation* is the entry `VARCHAR_KEY` in the metadata of the field, and the *marker* is a call of
+//! [`AS_VARCHAR`]. A `char(n)` has one of two forms: it is padded with spaces (`is_padded`), or its field has
+//! `Comparison::Char`, which makes comparisons ignore trailing spaces.
 
 use std::iter::once;
 use std::mem::take;

@@ -1,5 +1,6 @@
-//! DataFusion refuses a recursive query if the fields of its two terms have different annotations. That happens if one term
-//! returns a `varchar` or a text with a collation, and the other computes a text. So each term is cast to the fields of the result.
+//! DataFusion refuses a recursive query if the fields of its two terms have different *annotations*, the metadata in
+//! which we record what an Arrow type cannot express. That happens if one term returns a `varchar` or a text with a
+//! collation, and the other computes a text. So each term is cast to the fields of the result.
 //!
 //! ```sql
 //! WITH RECURSIVE r(path, n) AS (SELECT x::varchar, 0 FROM (VALUES (1)) v(x) UNION ALL SELECT (path || 'x')::varchar(9), n + 1 FROM r WHERE n < 1)

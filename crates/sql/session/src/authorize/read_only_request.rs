@@ -36,6 +36,7 @@ impl ReadAt {
 
 fn only_reads(kind: &Kind) -> bool {
     match kind {
+        // `Shaped` is a query that was recognized by its text without the constants, and has a shared plan.
         Kind::Query(_) | Kind::Shaped(_) | Kind::ExplainView(_) | Kind::Show(_) => true,
         Kind::Setting(setting) => matches!(setting, SettingStatement::Show(_) | SettingStatement::ShowAll),
         Kind::Explain { analyze, statement, .. } => !analyze || only_reads(statement),

@@ -2,6 +2,8 @@
 //!
 //! Each session has a [`Backend`] with its process id, its user and its current statement. `pg_stat_activity` lists
 //! these, and cancel requests and `pg_terminate_backend` use them to interrupt the session from another task.
+//!
+//! A statement's `account` counts its memory and time, and interrupting it stops all tasks of that statement.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

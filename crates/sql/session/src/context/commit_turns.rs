@@ -1,8 +1,12 @@
-//! A lock on names of definitions, with which the commits of one node take turns.
+//! A lock on the names of *definitions* (tables, views and other objects in the catalog), with which the transactions
+//! that change definitions on one node take turns to commit.
 //!
-//! Two transactions that replace different inputs of one view both store that view again, and so would conflict.
-//! `execute/pending/rebase.rs` therefore locks the names of the dependent views until its commit has ended. The lock
-//! only avoids conflicts: apply still checks each commit.
+//! Suppose that the view `report` reads `a` and `b`, and that two transactions replace `a` and `b` at the same time.
+//! When an input changes, the catalog entry of each dependent view is written again. So both write the entry of
+//! `report`, and the second commit would fail, although no statement has named that view. `execute/pending/rebase.rs`
+//! therefore locks the names of the dependent views until its commit has ended, and repeats its changes on the current
+//! catalog once it has the lock. The lock only avoids failures. Correctness does not depend on it, because the state
+//! machine of the log checks each commit for conflicts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +24,8 @@ pub(crate) struct Turn {
 }
 
 impl CommitTurns {
-    /// Takes all `names` at once, so two commits never wait for each other.
+    /// Waits until all `names` are free, and then takes them at once. It holds none while it waits, so commits cannot
+    /// deadlock.
     pub async fn wait_for(self: &Arc<Self>, names: BTreeSet<String>) -> Turn {
         let mut changes = self.0.subscribe();
         loop {

@@ -1,7 +1,11 @@
 //! Converts the refusals of the log into SQL errors, with the SQLSTATE that PostgreSQL would use and often a hint.
 //!
 //! A statement such as `CREATE VIEW` or `GRANT` proposes a command. That can fail on its way (no leader, a full disk),
-//! or apply can refuse it (the name exists, a view depends on it). The handlers in `execute/` pass these errors here.
+//! or the state machine that applies the log can refuse it (the name exists, a view depends on it). The handlers in
+//! `execute/` pass these errors here.
+//!
+//! A *definition* is an object in the catalog. All kinds share one namespace: the stored name of a function ends with
+//! `()`, and that of a schema with a period.
 
 use daybook_auth::{AccessRefusal, ChangeError, Denied};
 use daybook_command::{DefinitionKind, DefinitionRefusal, ProposeError};

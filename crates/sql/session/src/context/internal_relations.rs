@@ -1,7 +1,10 @@
 //! The materialized views that the server creates for itself: the view of a sink, and a replacement that is being built.
 //!
-//! They have names only so that they can be stored as definitions. The rules for those names say nothing about their rows,
-//! so no statement of any user finds them by name. The one exception is `DROP` of a replacement that a crash has left.
+//! A sink sends the changes of a query to another system, and its view computes that query. A replacement is built in
+//! the background, and then takes the place of an existing view. They have names only so that they can be stored as
+//! *definitions*, the objects in the catalog. Access rules match names, and a rule that happens to match such a name
+//! was not meant for these rows. So no statement of any user finds them by name. The one exception is `DROP` of a
+//! replacement that a crash has left.
 
 use std::sync::Arc;
 

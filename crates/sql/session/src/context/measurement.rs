@@ -1,4 +1,6 @@
-//! Measures one running statement for `statement_statistics`.
+//! Measures one running statement for `statement_statistics`, which sums up the cost of statements for
+//! `pg_stat_statements` and the metrics. `Normalized` is its text without the constants, `Category` its kind (query,
+//! write, …), and its `Account` has counted its processor time and its waits.
 //!
 //! The clock runs only while the client waits for the statement. For example, an application can fetch 100 rows of a cursor,
 //! process them for a minute, and then fetch the next ones. That minute is not a part of the statement's time.

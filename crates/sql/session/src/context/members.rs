@@ -25,7 +25,7 @@ use crate::context::members::connection::Connection;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reaches the SQL processes of the other members.
+/// Reaches the SQL processes of the other members. Each member (a node of the cluster) runs SQL in a child process.
 #[async_trait]
 pub trait ConnectMember: Send + Sync {
     /// Returns a socket that leads to [`crate::Sql::answer_forwarded`] on `node`, and is closed if that member is unreachable.
@@ -39,6 +39,7 @@ pub(crate) struct Members {
     /// Reaches this member itself.
     pub own_connector: OnceLock<Arc<dyn ConnectMember>>,
     pub known: Mutex<BTreeMap<NodeId, Arc<Member>>>,
+    /// Counts the choices of a member. `last_turn` has the count of its last one, so that equal members take turns.
     pub turns: AtomicUsize,
     pub locations: Mutex<BTreeMap<DefinitionId, KnownLocation>>,
 }

@@ -18,7 +18,8 @@ pub struct SqlOptions {
     pub user_share_percent: usize,
     /// The maximum size of the query text in one message.
     pub statement_bytes_max: usize,
-    /// How long a statement waits for its token before it fails, unless the session says otherwise.
+    /// How long a statement waits to see the write that its *token* names (read-your-writes) before it fails, unless
+    /// the session says otherwise.
     pub wait_max: Duration,
     /// A statement that takes at least this long is logged. With `None`, no statement is.
     pub log_min_duration: Option<Duration>,
@@ -41,8 +42,9 @@ pub struct SqlOptions {
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
     pub files: FileOptions,
-    /// The users whose statements have ended an earlier SQL process, by the hashes of their names. Until the given time,
-    /// those that are end users cannot send statements.
+    /// The users whose statements have ended an earlier SQL process (the child process that runs this engine), by the
+    /// hashes of their names. Until the given time, those that are end users (the customers of an application, who sign
+    /// in with a JWT) cannot send statements.
     pub suspended_users: BTreeMap<u64, SystemTime>,
 }
 

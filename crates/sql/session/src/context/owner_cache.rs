@@ -1,4 +1,5 @@
-//! Caches for each definition whether its owner still has the rights that it needs.
+//! Caches for each definition (a table, a view or another object in the catalog) whether its owner still has the rights
+//! that it needs.
 //!
 //! A view stops when its owner loses the right to read an input. Every query must check that for all views that it
 //! reads, which would be slow without a cache. `authorize/owner_rights.rs` computes the answers, and all sessions of a
@@ -21,6 +22,8 @@ pub(crate) struct OwnerRights {
     pub known: Mutex<Option<Arc<Answers>>>,
 }
 
+/// The answers for one version of the definitions, the rights and the topics. In `by_id`, `None` means that no right is
+/// missing.
 pub(crate) struct Answers {
     pub definitions: Arc<SqlCatalog>,
     pub access: Arc<AccessState>,

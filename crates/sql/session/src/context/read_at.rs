@@ -53,7 +53,7 @@ pub(crate) struct ReadAt {
     pub is_as_of: AtomicBool,
     /// Whether the query or its transaction has AS OF.
     pub is_past: AtomicBool,
-    /// The setting `daybook.partial_history`.
+    /// The setting `daybook.partial_history`, which accepts a result although the log no longer has all of its input.
     pub allows_partial_history: AtomicBool,
     /// Whether the statement tries a later position if a table can no longer be read at this one.
     pub may_choose_again: AtomicBool,

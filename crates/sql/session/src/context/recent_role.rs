@@ -1,7 +1,9 @@
-//! Whether this member leads, as each statement in a cluster needs to know.
+//! Caches whether this member of a cluster is a Raft follower, which each statement needs to know. `ShardClient` is the
+//! handle to the replicated log.
 //!
-//! Only the node knows that, and a request to it costs as much as a read by key. So all sessions share a recent answer. It
-//! only tells clients where the leader is: whether a write is accepted never depends on it.
+//! SQL runs in a child process of the node. Only the node knows its role, and a request to it costs as much as a read
+//! by key. So all sessions share a recent answer. It only tells clients where the leader is: whether a write is
+//! accepted never depends on it.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,9 @@
 //! The position in the log at which a statement asks to read. It follows from `AS OF`, from the token of an earlier
 //! write, and from the setting `daybook.stale_reads`. `read/choose_read_lsn.rs` turns this request into an actual LSN.
+//!
+//! An LSN is the number of an entry in the log. A *token* names the LSN of a write, and a client passes it on so that a
+//! read includes that write. Materialized views follow the log with a delay, and with `daybook.stale_reads` a query
+//! does not wait for them.
 
 use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};

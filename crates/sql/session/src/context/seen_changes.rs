@@ -4,6 +4,9 @@
 //! (`read/earlier_lsn.rs`). That is correct only if the client cannot know of the omitted change. [`SeenChanges`] has
 //! the LSNs that one session has seen in its results. [`AwaitedSources`] has those for which any client of this member
 //! has waited, for example with `WAIT FOR SOURCE`.
+//!
+//! A *source* copies the changes of another database into topics, and a *migration* is a change of a table's columns
+//! there. An LSN is a position in our log, not in that database.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -7,6 +7,9 @@
 //! - `proposed` has the new rows.
 //! - `existing` has the stored rows with which they conflict.
 //! - `defaults` has one empty row for each default value that is needed.
+//!
+//! The rows are kept in `ReadAt`, the state that a session shares with its plans, for as long as the write holds its
+//! [`Scope`].
 
 use std::sync::Arc;
 

@@ -37,8 +37,9 @@ pub(super) async fn make_calls(
     let row = batches.iter().find(|batch| batch.num_rows() == 1).filter(|_| calls.len() == columns.len());
     let row = row.ok_or_else(misplaced_lock_call)?;
 
-    // This query has fixed the snapshot of the transaction. But a transaction that begins with a lock must see what the
-    // previous holder writes during the wait. So its next query takes a new snapshot, unless AS OF has chosen one.
+    // This query has fixed the *snapshot* of the transaction, the position in the log at which all its statements read.
+    // But a transaction that begins with a lock must see what the previous holder writes during the wait. So its next
+    // query takes a new snapshot, unless AS OF has chosen one.
     if !had_snapshot && !session.transaction.reads_history {
         session.transaction.snapshot = None;
     }
@@ -103,7 +104,8 @@ async fn take(
 ) -> Result<bool, SqlError> {
     authorize(session)?;
     let started = Instant::now();
-    // Another member can have confirmed the release of this lock.
+    // The holders of locks are in the replicated log, and `is_taken` reads this member's copy. Another member can
+    // already have confirmed the release of this lock, so this one first catches up with the leader.
     session.shared.shard.catch_up().await.map_err(|error| {
         SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "this member cannot confirm who holds the advisory lock")
             .with_detail(error.to_string())
@@ -125,7 +127,8 @@ async fn take(
     Ok(true)
 }
 
-/// A lock can stop deployments, and it writes to the log. So it is only for users who can deploy something themselves.
+/// A lock can stop deployments, and it writes to the log. So it is only for users who can deploy something themselves,
+/// and never for an *end user*, who is the customer of an application and has signed in with a JWT.
 fn authorize(session: &SessionState) -> Result<(), SqlError> {
     let identity = &session.privileges.identity;
     let definitions = session.shared.definitions();

@@ -1,6 +1,6 @@
-//! Describes changes of definitions for the audit topic, in which administrators can see who has created, altered or
-//! dropped what. The records are prepared before a change is proposed, and are written with its outcome. Creating or
-//! deleting the topic of a table is recorded too.
+//! Describes changes of definitions (tables, views and other objects in the catalog) for the audit topic, in which
+//! administrators can see who has created, altered or dropped what. The records are prepared before a change is
+//! proposed, and are written with its outcome. Creating or deleting the topic of a table is recorded too.
 
 use std::fmt::Display;
 
@@ -70,6 +70,7 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             let text = format!("{key} = {}", value.as_deref().unwrap_or("NULL"));
             vec![AuditedChange::with_detail("set_property", name, text)]
         }
+        // A view that is refreshed on a schedule keeps the status of its last refresh in such counters.
         DefinitionChange::SetSequence { column, .. } if RefreshStatus::has_counter(&column) => vec![],
         DefinitionChange::SetSequence { name, column, .. } => {
             vec![AuditedChange::with_detail("set_sequence", name, column)]

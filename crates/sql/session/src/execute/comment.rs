@@ -1,5 +1,6 @@
-//! Executes `COMMENT ON`. A comment is stored as a property of its definition, beside the statement. So it follows a
-//! rename, and changing it does not rebuild a view.
+//! Executes `COMMENT ON`. A comment is stored as a property (a key with a value) of the object's *definition*, its
+//! entry in the catalog, beside the `CREATE` statement. So it follows a rename, and changing it does not rebuild a
+//! view.
 
 use std::sync::Arc;
 
@@ -99,7 +100,8 @@ fn commented_definition(
     })
 }
 
-/// The rules for views do not apply to sources and connections.
+/// The owner may write a comment, unless an access rule (an ACL on names) denies it. Another user needs a rule that
+/// allows ALTER. No such rule applies to a source or a connection, so there only an administrator may.
 fn authorize_comment(privileges: &Privileges, definition: &CatalogItem) -> Result<(), SqlError> {
     let identity = &privileges.identity;
     let resource = resource_of(definition);

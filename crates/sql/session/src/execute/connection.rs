@@ -4,6 +4,9 @@
 //! so that other users can create sinks without knowing the secret or choosing the address.
 //!
 //! Nothing connects here. A source or sink checks the options and the targets of its connection whenever it connects.
+//!
+//! A *source* copies data from another system, and a *sink* sends data to one. Like connections, they are
+//! *definitions*: entries in the catalog. The `users` of a connection are the sources and sinks that name it.
 
 use std::sync::Arc;
 
@@ -149,6 +152,7 @@ async fn drop_connection(session: &mut SessionState, stored: &CatalogItem, casca
         changes.push(dropped(sink));
         changes.extend(definitions.get(&sink.sink()?.view_name()).map(|view| dropped(view)));
     }
+    // A sink can have a hidden materialized view. This fails if that view has totals that the log cannot produce again.
     refuse_dropped_loss(session, &changes).await?;
     changes.push(dropped(stored));
 
@@ -160,6 +164,8 @@ async fn drop_connection(session: &mut SessionState, stored: &CatalogItem, casca
     Ok((!notices.is_empty()).then(|| notices.join("; ")))
 }
 
+/// Writes `changes` to the log as one entry. They are refused if a definition in `expected` no longer has that version,
+/// which is the LSN of its last change.
 async fn change_connection(
     session: &mut SessionState,
     expected: Vec<(String, Lsn)>,

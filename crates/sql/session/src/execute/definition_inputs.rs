@@ -6,6 +6,9 @@
 //!
 //! A materialized view with the option `topic` also writes its changes to that topic, its *changelog*. The author then
 //! needs the right to write there too.
+//!
+//! A *definition* is an object in the catalog. A `Readable` names data for which a reader needs a right. A table reads
+//! the records of a topic, and its `subjects` are the schemas in the registry with which it decodes them.
 
 use daybook_handle::DefinitionKind;
 use daybook_query::{CreateView, SqlError};

@@ -1,6 +1,6 @@
 //! Executes `CREATE [OR REPLACE] FUNCTION` and `CREATE AGGREGATE`. It checks the body with the rights of the user,
-//! notes the definitions that the body uses, and stores the statement as a definition. Queries that call the function
-//! are planned from that text.
+//! notes the *definitions* (objects in the catalog, such as other functions) that the body uses, and stores the
+//! statement as a definition. Queries that call the function are planned from that text.
 
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ pub(crate) async fn create_function(session: &mut SessionState, function: &Creat
     authorize_inputs(&session.privileges, &mut session.transaction, names.uses().reads)?;
 
     let tag = if function.is_aggregate() { "CREATE AGGREGATE" } else { "CREATE FUNCTION" };
+    // The `scope` records what the names in the body mean now, so that a later rename does not change that.
     let text = stored_text(&function.text(), function.scope());
     let uses = names.uses().definitions;
     match replaced {

@@ -1,8 +1,9 @@
 //! What a session remembers about its open transaction. The statements that begin and end one are in `transaction.rs`.
 //!
 //! The first read fixes the *snapshot*, the position in the log at which all later statements read. Changes of
-//! definitions are kept here until the commit, together with the rights that the commit must check again. A transaction
-//! is *implicit* if a write or a request with several statements has begun it, instead of `BEGIN`.
+//! *definitions* (tables, views and other objects in the catalog) are kept here until the commit, together with the
+//! rights that the commit must check again. A transaction is *implicit* if a write or a request with several statements
+//! has begun it, instead of `BEGIN`.
 
 pub(crate) mod access_change;
 pub(crate) mod definition_change;

@@ -38,6 +38,8 @@ pub(super) fn with_own_changes(
     };
     let message = format!("view \"{name}\" does not have the rows that this request has written");
 
+    // `rebuilt` makes the planner replace each materialized view by its query. That gives the same rows only if
+    // retention has removed none of the view's input (`is_rebuildable`), and if the session has the view's time zone.
     let context = session.statement_context();
     let computed = plan_with_locks(&context, &Arc::new(session.names().rebuilt()), query, given)?;
     let has_all_input = views.iter().all(|(_, view)| session.shared.views.is_rebuildable(&view.name()) == Some(true));

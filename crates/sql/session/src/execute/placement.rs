@@ -56,6 +56,9 @@ pub(super) fn explain_placement(privileges: &Privileges, at: &ReadAt, before: &S
 
     for (id, item) in BTreeMap::from_iter(affected.map(|item| (item.id, item))) {
         let placement = privileges.shared.views.placement();
+        // A member can get a relation without having its label, for example because a `Reader` of that relation is
+        // placed there. That reason is always reported, and the others only for a relation that is new or has a new
+        // label.
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
         for (node, reason) in placement.assignment(id).into_iter().flat_map(|assignment| &assignment.members) {
             if *reason == PlacementReason::Reader || *reason != PlacementReason::Label && is_changed(item) {

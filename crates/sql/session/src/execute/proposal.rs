@@ -1,4 +1,5 @@
-//! Proposes a command that changes definitions to the log, and waits for the answer of apply.
+//! Proposes a command that changes *definitions* (tables, views and other objects in the catalog) to the replicated
+//! log, and waits until the state machine has applied or refused it.
 //!
 //! The setting `daybook.ack` lets a client continue before the command is committed. That is not possible if the
 //! statement needs the answer, or if the server has users, because the audit record must have the outcome.
@@ -22,7 +23,7 @@ pub(super) async fn propose_until_stage<C, T: Send + 'static>(
 where
     C: Proposable<Answer = Result<T, DefinitionRefusal>> + Clone,
 {
-    // The audit record needs the answer.
+    // A server is *open* until it has users. After that, the audit record needs the answer.
     if !session.shared.access.is_open() {
         return propose_changes(session, command).await.map(Some);
     }

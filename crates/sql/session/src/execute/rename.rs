@@ -2,6 +2,9 @@
 //!
 //! The owner and the grants belong to a definition, but access rules belong to names. Invariants: a rename gives its user no
 //! right that the user has lacked, and it ends no denial.
+//!
+//! A *definition* is an object in the catalog, and an access rule is an ACL. `authorize/renames.rs` enforces both
+//! invariants. The stored name of a schema ends with a period, and that of a function with `()`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Refuses names that a new definition cannot have.
+//! Refuses names that a new *definition* (a table, a view or another object in the catalog) cannot have.
 //!
 //! All definitions share one namespace, and the server derives names in it for policies, connections and the views of
 //! sinks. A user must not take such a name, nor one that begins with `pg_`. A renamed source or sink also keeps its

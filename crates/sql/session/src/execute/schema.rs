@@ -1,7 +1,8 @@
 //! Executes `CREATE SCHEMA`, and checks `DROP SCHEMA`.
 //!
-//! A schema is only a prefix of names, as in `sales.orders`. The schema `sales` is stored as a definition with the name
-//! `sales.`, on which its objects depend. So it is dropped like any other definition, with or without `CASCADE`.
+//! A schema is only a prefix of names, as in `sales.orders`. The schema `sales` is stored as a *definition* (an entry
+//! in the catalog, like a table or a view) with the name `sales.`, on which its objects depend. So it is dropped like
+//! any other definition, with or without `CASCADE`.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{CreateDefinition, DefinitionKind, DefinitionRefusal};

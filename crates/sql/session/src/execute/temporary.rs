@@ -2,6 +2,9 @@
 //!
 //! They exist only in the session, in the schema `pg_temp`, which is created with the first of them.
 //! `context/temporary.rs` has their definitions and rows, and `temporary/limits.rs` limits their size.
+//!
+//! A temporary table has a private topic, whose records never reach the log. Its *garbage* is the rows that were
+//! replaced, deleted or rolled back. A *draft* is an open transaction's private copy of the catalog.
 
 pub(crate) mod limits;
 

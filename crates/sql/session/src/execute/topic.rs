@@ -1,4 +1,8 @@
 //! `CREATE TOPIC` and `ALTER TOPIC`, with which a dump restores the topics of its definitions.
+//!
+//! A *dump* is the SQL text that creates the tables, views and other objects of a server again. Each statement here
+//! writes directly to the log, so it cannot be part of a transaction. `session.saw` makes the session's later
+//! statements see that write. A *mirrored* topic is one that a source copies from another cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

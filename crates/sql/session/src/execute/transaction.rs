@@ -2,6 +2,11 @@
 //!
 //! All statements of a transaction block read at the same LSN. Its writes and its changes of definitions stay in the
 //! session until the commit (`write/commit.rs`), so a rollback only discards them.
+//!
+//! The LSN is a position in the log, and *definitions* are the objects in the catalog. A transaction is *implicit* if a
+//! write or a request with several statements has begun it without `BEGIN`. A savepoint has the lengths of the lists
+//! `pending` (changes of definitions) and `inputs` (what these read), and a mark in the written records and in the
+//! advisory locks.
 
 pub(crate) mod lifecycle;
 

@@ -22,7 +22,8 @@ pub(super) fn replace_by_zero(query: &mut Query) -> Vec<usize> {
     indexes
 }
 
-/// The copy of `query` with the values, and the statement under which its plan is cached.
+/// The copy of `query` with the values, and a new, empty statement. The cache of plans is keyed by the address of a
+/// statement, so the copy does not get the plan for other values.
 pub(crate) fn with_frame_offsets(
     query: &QueryStatement,
     parameters: &[ScalarValue],

@@ -31,7 +31,7 @@ pub(crate) struct LockingQueries {
 /// A query whose last columns are the keys of the `locked` tables.
 #[derive(Debug)]
 pub(crate) struct LockingQuery {
-    /// Its identity in the session's cache of plans.
+    /// The session's cache of plans is keyed by the address of this value. Its content has no meaning.
     pub kind: Arc<Kind>,
     pub statement: QueryStatement,
     pub locked: Vec<LockedTable>,

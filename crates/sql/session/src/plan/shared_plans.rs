@@ -101,6 +101,8 @@ impl SharedPlans {
     }
 }
 
+/// Whether the plan was made with the present version of the catalog (the `definitions`), and its stored tables and
+/// views still run.
 fn is_current(plan: &SharedPlan, request: PlanRequest<'_>) -> bool {
     Arc::ptr_eq(&plan.planned.definitions, request.definitions) && plan.has_running_inputs()
 }

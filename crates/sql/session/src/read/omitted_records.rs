@@ -62,7 +62,7 @@ pub(crate) fn of_failing_rows(name: &str) -> SqlError {
         .with_hint("SELECT * FROM daybook.errors lists them")
 }
 
-/// The notice for a view that an erasure has not replaced yet.
+/// The notice for a view that was computed from records that have been erased since, and is not yet built again.
 pub(crate) fn of_erased_rows(name: &str) -> SqlError {
     SqlError::new(WARNING, format!("view \"{name}\" can show erased records until it is built again"))
         .with_hint("an administrator can see the progress in daybook.erasures")
@@ -97,6 +97,8 @@ impl Drop for ReportOnDrop {
                 let hint = "the result can lack rows or values; check the column types and the producers";
                 self.notices.push(SqlError::new(WARNING, message).with_hint(hint));
             }
+            // If records with one key are in several partitions, the one with the latest timestamp *supersedes* the
+            // others.
             if let rows @ 1.. = report.superseded()
                 && self.shows_counts
             {

@@ -12,8 +12,8 @@ use daybook_query::{SqlError, on_plan, to_sql_error, transform_plan};
 
 use crate::scan::relations::TopicScan;
 
-/// Marks the scans whose order reaches the client or a window function.
-/// A marked scan uses one thread. A filter, a join, a sort or an aggregate above a scan leaves it unmarked.
+/// Marks the scans whose order reaches the client or a window function. A marked `TopicScan`, which reads the records
+/// of a topic as rows, uses one thread. A filter, a join, a sort or an aggregate above a scan leaves it unmarked.
 pub(crate) fn with_ordered_scans(plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
     let marked = transform_plan(plan, &mut |node| {
         if is_unsorted_window(&node) { in_order(node) } else { Ok(Transformed::no(node)) }
@@ -37,6 +37,7 @@ fn in_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     }))
 }
 
+/// Whether `node` has only windows like that of `row_number() OVER ()`, whose results depend on the order of arrival.
 fn is_unsorted_window(node: &LogicalPlan) -> bool {
     let LogicalPlan::Window(window) = node else { return false };
     let sorts = |part: &Expr| {

@@ -3,6 +3,10 @@
 //! A statement waits for the relations that it reads, but the slow one can be several views before those. The wait can end
 //! through `daybook.wait_ms` or through `statement_timeout`, which drops it from outside. So an [`UnfinishedWait`] leaves its
 //! relations in the session, and the error is completed when the statement has ended.
+//!
+//! Tables with keys and materialized views follow the log in the background, so a statement waits until they have
+//! reached the position at which it reads. A `ViewHandle` refers to one of them, and its `Delay` says how far it is
+//! behind. `ReadAt` is the state of the session that outlives the wait.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Converts the errors of reading a materialized view or a stored table at one LSN into SQL errors with hints.
+//! Converts the errors of reading a materialized view or a stored table at one LSN (a position in the log) into SQL
+//! errors with hints. These relations follow the log in the background, and keep their earlier states only for a
+//! limited time.
 //!
 //! Two of them are not final: the relation has not reached the LSN yet, or it no longer has that state. These get
 //! internal codes, on which `read.rs` tries again with another position.

@@ -36,6 +36,7 @@ impl Sql {
         let _ = set_join_set_tracer(&InheritAccount);
 
         let shared = EngineContext::new(parts);
+        // The engine of materialized views asks this whether the owner of a view still has the rights for its inputs.
         let owner_rights = Arc::downgrade(&shared.owner_rights);
         shared.views.set_owner_check(owner_rights);
         shared.members.own_connector.get_or_init(|| Arc::new(OwnConnector(Arc::downgrade(&shared))));

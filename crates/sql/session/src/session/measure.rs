@@ -21,6 +21,7 @@ impl Session {
         let Some(normalized) = &counted.normalized else { return };
 
         // A password can be written without quotes. So a text that `pg_stat_activity` hides is hidden here too.
+        // `running.text` is then a substitute, and not the text of the statement.
         let is_hidden = !Arc::ptr_eq(&running.text, &statement.text);
         let normalized =
             if is_hidden { Arc::new(Normalized::new(running.text.to_string())) } else { Arc::clone(normalized) };

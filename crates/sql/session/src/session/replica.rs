@@ -27,7 +27,7 @@ pub(crate) async fn catch_up(
     let reads =
         sets_role || !matches!(kind, Kind::Empty | Kind::Setting(_) | Kind::Transaction(_) | Kind::Nothing { .. });
     // `now_ms` is set by the first write of a transaction, which has caught up already. So has a transaction with a
-    // snapshot.
+    // *snapshot*, the fixed position in the log at which it reads.
     let continues_writing = matches!(kind, Kind::Write(_) | Kind::Merge(_)) && session.transaction.now_ms.is_some();
     if !reads || continues_writing || session.settings.stale_reads() || session.transaction.snapshot.is_some() {
         return Ok(());
@@ -48,6 +48,7 @@ pub(crate) async fn catch_up(
 
 /// Updates the settings by which `target_session_attrs` and JDBC's `targetServerType` find the leader.
 pub(crate) fn note_role(session: &mut SessionState) {
+    // `follows_bucket`: this node is a read-only follower of the backup that another one writes to object storage.
     let follows = session.shared.follows_bucket || session.shared.role.follows(&session.shared.shard);
     if follows != session.settings.is_standby() {
         session.settings.set_standby(follows);

@@ -3,6 +3,9 @@
 //! returns a description of the first right that is missing, or `None`.
 //!
 //! Nothing here is audited, because no client has made a request.
+//!
+//! A *definition* is an object in the catalog. A *source* copies data from another system, and a *sink* sends data to
+//! one. A *subject* is a name in the schema registry, and a *category* is a group of event streams that share a topic.
 
 use std::sync::Arc;
 

@@ -11,7 +11,8 @@ use daybook_table::TableDefinition;
 /// Data that a statement reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Readable {
-    /// Rules for its name and for its topic apply, and so do denials for the subjects whose schemas it decodes.
+    /// A table reads the records of a topic. Access rules (ACLs) for its name and for that topic apply, and so do
+    /// denials for the subjects in the schema registry with which it decodes them.
     Table {
         name: String,
         topic: String,
@@ -21,6 +22,7 @@ pub(crate) enum Readable {
     /// does.
     View(String),
     Topic(String),
+    /// All topics that have event streams.
     AllEvents,
     /// The rows of a relation with row security, including those that its policies hide. Errors and statistics can reveal them.
     AllRows {

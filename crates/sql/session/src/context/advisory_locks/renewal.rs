@@ -2,6 +2,10 @@
 //!
 //! The log gives locks to a session only for a limited time, so that the locks of a crashed member become free. A
 //! session that cannot renew them, for example without a leader, must end before another session can get them.
+//!
+//! The *command* `HoldAdvisoryLocks` lists all locks that the session wants to hold, with a version that grows with
+//! each change. Proposing it again to the replicated log (through `ShardClient`) renews them, and proposing a shorter
+//! list releases the others.
 
 use std::sync::Arc;
 use std::time::Duration;

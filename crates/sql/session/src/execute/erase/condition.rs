@@ -122,6 +122,7 @@ impl RowCondition for Condition {
             return Ok(Vec::new());
         }
 
+        // The search calls this from a background thread, which may block.
         let matches = Handle::current().block_on(self.evaluate(rows)).map_err(without_values)?;
         assert_eq!(matches.len(), rows.num_rows(), "the condition has one result for each row");
         Ok(matches)

@@ -1,6 +1,10 @@
 //! Receives the events of a subscription that runs on another member, because only that member stores its inputs.
 //! [`ForwardedFeed`] turns the replies into the same events that a local subscription produces, and passes on the
 //! client's requests for progress.
+//!
+//! A *subscription* (`SUBSCRIBE`) sends the rows of a query and then their changes. A *member* is a node of the
+//! cluster. *Progress* says that the result is complete as of an LSN, and a *reset* tells the client to discard its
+//! rows.
 
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_handle::ShardClient;

@@ -1,6 +1,8 @@
 //! ALTER DEFAULT PRIVILEGES: the grants that an object gets when a certain role creates it.
 //!
-//! They are properties of their schema. Those for all schemas are properties of `public`, with another prefix.
+//! They are stored as *properties* (keys with values) in the catalog entry of their schema. The key names the creator,
+//! the grantee and the class of objects, and the value lists the privileges. Those for all schemas are properties of
+//! `public`, with another prefix.
 
 use std::collections::BTreeSet;
 
@@ -68,6 +70,7 @@ pub(super) async fn grant_defaults(
             }
 
             let value = (!kept.is_empty()).then(|| Vec::from_iter(kept.iter().map(|each| each.name())).join(","));
+            // If one of these roles is dropped before the change reaches the log, the change is refused.
             let must_exist = [creator, user].into_iter().filter(|role| state.knows(role)).cloned().collect();
             changes.push(DefinitionChange::SetProperty { name: holder.name.clone(), key, value, must_exist });
         }

@@ -43,6 +43,8 @@ pub(super) async fn grant_objects(
     }
 
     let change = |rules| RuleChange { revokes, rules, users: users.to_vec() };
+    // `named` has only the rules for the operations that the statement names. `equivalent` also has those that allow
+    // the same as its privileges, such as a rule for READ in the case of SELECT.
     let named = change(rules(objects, &names, false));
     let equivalent = change(rules(objects, &names, true));
 

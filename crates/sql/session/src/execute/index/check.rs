@@ -1,7 +1,8 @@
 //! Checks that a relation can have a new index, and chooses the name of that index.
 //!
-//! An index needs stored rows, so only a stored table or a materialized view can have one. A unique index also needs a
-//! table that only SQL writes, because the records of a source or a sink are not checked against it.
+//! An index needs stored rows, so only a materialized view or a table with a key can have one. Other tables are read
+//! from the records of their topic. A unique index also needs a table that only SQL writes, because the records of a
+//! source or a sink are not checked against it.
 
 use daybook_command::DefinitionKind;
 use daybook_query::SqlError;

@@ -1,4 +1,5 @@
-//! The changes of definitions that a transaction keeps until it commits.
+//! The changes of *definitions* (tables, views and other objects in the catalog) that a transaction keeps until it
+//! commits.
 //!
 //! A [`Change`] is what one statement asks for, such as a rename. It is applied to a *draft*, the transaction's private
 //! copy of the catalog. [`Pending`] keeps the change with the draft after it, so a rollback to a savepoint only has to
@@ -64,14 +65,15 @@ pub(crate) struct Pending {
     pub annotations: Vec<DefinitionChange>,
     /// The transaction's copy of the catalog, with this change and all earlier ones.
     pub draft: Draft,
-    /// Whether `daybook.allow_data_loss` was on. It is the value at the time of the statement, because `SET LOCAL` ends
-    /// before the changes are written.
+    /// Whether `daybook.allow_data_loss` was on, which allows discarding a result that the log cannot produce again. It
+    /// is the value at the time of the statement, because `SET LOCAL` ends before the changes are written.
     pub allows_data_loss: bool,
     /// Whether `daybook.partial_history` was on for the statement.
     pub allows_partial_history: bool,
 }
 
 impl Change {
+    /// Returns the names of the removed definitions for `Drop`, and none for other changes.
     pub fn apply(&self, draft: &mut Draft) -> Result<Vec<String>, DraftError> {
         match self {
             Self::Create(create) => draft.create(create.clone())?,

@@ -46,6 +46,7 @@ impl WrittenTable {
     }
 }
 
+/// Replaces the names of columns by their ids, so that an index is recognized after a column was renamed.
 fn with_ids(parts: &[IndexPart], table: &TableDefinition) -> Vec<IndexPart> {
     parts.iter().map(|part| part.with_ids(table)).collect()
 }

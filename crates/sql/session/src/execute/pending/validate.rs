@@ -1,8 +1,10 @@
-//! Checks a transaction's changes of definitions again when it commits.
+//! Checks a transaction's changes of *definitions* (tables, views and other objects in the catalog) again when it
+//! commits.
 //!
 //! Each statement was checked when it ran. But before `COMMIT`, other sessions can revoke a right, or create a view
 //! that depends on something that this transaction drops. The check also returns the definitions that the changes rely
-//! on, so that apply can refuse the commit if one of them changes at the last moment.
+//! on, each with the LSN of its version, so that the state machine of the log can refuse the commit if one of them
+//! changes at the last moment.
 //!
 //! `pending` has what each statement has asked for. The *draft* is the transaction's private copy of the catalog, and
 //! its `changes` also include what follows for dependent views. Each change is tried on a copy of the current catalog.
@@ -39,6 +41,7 @@ pub(super) fn validate(
     let mut trial = SqlCatalog::clone(&session.shared.definitions());
     let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
     authorize_changes(session, pending)?;
+    // Access rules apply to names, so a rename must not escape a rule that denies something.
     refuse_ended_denials(&session.privileges, draft)?;
 
     let privileges = session.privileges.of_session_user().with_basis(Basis::Draft(draft.clone()));
@@ -72,6 +75,7 @@ pub(super) fn validate(
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("COMMIT more often"));
     }
 
+    // A materialized view or a sink must not gain or lose an input that its owner may not read.
     refuse_changed_denied_inputs(&session.privileges, &Arc::new(trial))?;
     Ok(expected)
 }

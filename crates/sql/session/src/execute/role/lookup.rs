@@ -16,6 +16,8 @@ pub(crate) fn role_named(privileges: &Privileges, client: &ClientConnection, nam
         RoleName::Current => identity.current_user(),
         RoleName::Session => identity.name(),
     };
+    // A server is *open* while it has no users, and then nobody signs in. The name that the client has given is used
+    // instead.
     let has_no_name = name.is_empty() || name == identity.name() && privileges.shared.access.is_open();
     if has_no_name { client.user.clone() } else { name.to_owned() }
 }

@@ -1,6 +1,10 @@
 //! The columns and rows that `WAIT FOR SINK` and `VERIFY SINK` return. The first statement waits until a sink has
 //! delivered its input to the target, and the second compares the two. A client can ask for the columns before the
 //! statement runs, so they are declared apart from the rows.
+//!
+//! A *sink* sends the changes of tables or views to another system, its *target*. `parked_rows` counts the rows that it
+//! has set aside because the target refuses them. The parameter of `WAIT` is a *token*, which names the write to wait
+//! for.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //!
 //! The user must be allowed to read each of them. Some tables can be omitted, and an exclusion can be misspelled, so
 //! the statement also returns warnings that name them.
+//!
+//! A *sink* sends the changes of tables to another system, and a *source* copies tables from another database
+//! (*upstream*). The option `exclude_tables` is *bound* when the statement runs: the sink remembers which tables its
+//! names meant then.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! That statement completes a move from one database to another. The sink has copied the rows, but the sequences of the
 //! target have not advanced. They must be set beyond the used ids, or the application's next insert would fail.
+//!
+//! A *sink* writes to the new database, its target. A *source* copies the tables of the old one (*upstream*) into
+//! *captured* tables, so the counters are read through the sources of the tables that the sink sends.
 
 use std::collections::BTreeMap;
 

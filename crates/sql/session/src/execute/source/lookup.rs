@@ -1,5 +1,8 @@
 //! Finds the definition of the source that a statement names, and the interface of the service that runs sources. The
 //! statements for sources and sinks share these lookups and their error messages.
+//!
+//! A *source* copies data from another system. Most kinds read the tables of a database. A *mirror* instead copies
+//! topics or streams unchanged, until `PROMOTE` ends it.
 
 use std::sync::Arc;
 

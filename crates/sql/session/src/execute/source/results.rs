@@ -1,6 +1,9 @@
 //! The columns and rows that `PREVIEW SOURCE`, `WAIT FOR SOURCE` and `VERIFY SOURCE` return. These statements show what
 //! a source would capture, wait until it has caught up with its database, and compare it with that database. A client
 //! can ask for the columns before the statement runs, so they are declared apart from the rows.
+//!
+//! A *source* copies (*captures*) the tables of another database, and follows their changes. The `token` of `WAIT FOR
+//! SOURCE` names the position that was reached, so that a read in another session can wait for it too.
 
 use std::sync::Arc;
 

@@ -89,6 +89,8 @@ pub(super) async fn missing_tables(
     let definitions = session.definitions();
     // A new source copies all rows, also into a topic that an earlier one has left.
     let exists = definitions.get(&source.name).is_some();
+    // A *captured* table is a SQL table that follows a table of the source's database (`upstream`). It names its source
+    // by `first_name`, which a rename does not change.
     let captured = definitions.of_kind(DefinitionKind::Table).filter_map(|table| table.captured());
     let followed = Vec::from_iter(captured.filter(|table| table.source == source.first_name()));
     let names = BTreeSet::from_iter(followed.iter().map(|table| &table.upstream));

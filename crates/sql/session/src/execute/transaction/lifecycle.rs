@@ -73,12 +73,14 @@ pub(super) fn keep_default_modes(settings: &Settings, transaction: &mut Transact
 /// Ends the transaction, but leaves its settings in effect.
 pub(crate) fn discard_work(session: &mut SessionState) {
     session.cursors.end_transaction();
+    // This discards all uncommitted changes of the catalog. `writes` has the uncommitted records.
     take_pending(&session.privileges, &mut session.transaction, &session.at, 0);
     *session.at.writes.lock() = None;
     session.at.temporary.roll_back();
     session.transaction = Transaction::idle();
 }
 
+/// Called before a write. A commit detects only conflicts on written or locked rows, which is not serializable.
 pub(crate) fn refuse_serializable(settings: &Settings, transaction: &Transaction) -> Result<(), SqlError> {
     let is_set = |name: &&str| settings.get(name).unwrap_or_default().eq_ignore_ascii_case("serializable");
     let levels = ["default_transaction_isolation", "transaction_isolation"];

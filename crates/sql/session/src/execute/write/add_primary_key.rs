@@ -11,7 +11,9 @@ use super::create_table::create_table_and_topic;
 use crate::execute::pending::draft::take_pending;
 use crate::execute::session_state::SessionState;
 
-/// `constraint` is the text of the key, as in `CREATE TABLE`.
+/// `constraint` is the text of the key, as in `CREATE TABLE`. The transaction keeps its uncommitted changes of the
+/// catalog in the list `pending`, and `created.changes` is the range that the `CREATE TABLE` has added to it.
+/// `take_pending` removes that range, and `created.writes` is a savepoint of the transaction's records from before it.
 pub(super) async fn add_primary_key(session: &mut SessionState, name: &str, constraint: &str) -> Result<(), SqlError> {
     let changes = session.transaction.pending.len();
     let created = session.transaction.created_table.take();

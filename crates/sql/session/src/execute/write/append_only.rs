@@ -12,6 +12,8 @@ use daybook_text::sqlstate;
 /// Fails unless rows can be removed from `table`, which has no key.
 pub(super) fn check_removable(table: &WritableTable) -> Result<(), SqlError> {
     let definition = &table.definition;
+    // `has_removals`: the table already has `ENVELOPE CHANGES`, whose records add or remove rows. A *watermark* is the
+    // time up to which the rows of a table count as complete. `table.key` has the columns from the key of a record.
     let obstacle = if definition.has_removals() {
         None
     } else if definition.own_topic.is_none() {
@@ -26,6 +28,7 @@ pub(super) fn check_removable(table: &WritableTable) -> Result<(), SqlError> {
     } else {
         None
     };
+    // A removal must be a whole record, so the values of a row must determine one, as for an insert.
     obstacle
         .map_or_else(|| table.check_insertable(), |(cause, hint)| Err(append_only(definition, cause).with_hint(hint)))
 }

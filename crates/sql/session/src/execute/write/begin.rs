@@ -25,12 +25,15 @@ pub(super) fn begin_write(shared: &EngineContext, settings: &Settings, transacti
     transaction.now_ms.get_or_insert_with(|| shared.shard.record_time().0);
 }
 
-/// The position of the transaction, which the first call or query chooses.
+/// The snapshot of the transaction, which the first call or query chooses. A `Cut` is an LSN with the end offsets that
+/// the partitions had then.
 pub(super) async fn write_snapshot(session: &mut SessionState) -> Result<Cut, SqlError> {
     if let Some(cut) = &session.transaction.snapshot {
         return Ok(cut.clone());
     }
 
+    // `find` is called only to wait until this node has reached the position that the session requires, for example
+    // that of its own last write. The snapshot is then the node's current position.
     let wanted = requested_position(session, None, &[]).await?;
     let notices = session.at.notices.clone();
     let limit = WaitLimit::new(session.settings.wait(), &notices);

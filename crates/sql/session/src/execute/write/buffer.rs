@@ -2,6 +2,8 @@
 //!
 //! The records for ordinary tables stay in the transaction's buffer until the commit proposes them. Those for a
 //! temporary table never reach the log, so they go to the session's rows of that table, whose size is limited.
+//!
+//! Both are in `ReadAt`, the state that a session shares with its plans, so that its queries see the uncommitted rows.
 
 use daybook_query::SqlError;
 use daybook_table::TableDefinition;

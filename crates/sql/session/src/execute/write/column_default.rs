@@ -2,6 +2,10 @@
 //!
 //! The records that a table already has lack the field of a new column. So its default is computed once, and is stored as
 //! the value of all such records: `ADD n int DEFAULT 3 + 4` adds the column `n int DEFAULT 3 + 4 MISSING '7'`.
+//!
+//! A table is stored as the text of its `CREATE TABLE` statement (`item.create_table()`), and `store_table` gives it a
+//! new text in the open transaction. Its rows are the records of a topic, which Kafka producers can write too.
+//! `own_topic` is set if that topic was created with the table.
 
 use std::sync::Arc;
 
@@ -113,6 +117,8 @@ pub(super) async fn default_value(
 fn query_of(default: &str, table: &TableDefinition) -> Result<ast::Query, SqlError> {
     let value = parse_expression(default).map_err(without_position)?;
     let mut query = build::select(vec![build::item(value, "pg_default")], Vec::new(), None);
+    // The table's `scope` records what the names in its statement meant. This gives renamed functions their current
+    // names.
     apply_scope(&mut query, &table.scope);
     Ok(query)
 }

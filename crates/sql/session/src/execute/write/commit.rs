@@ -1,4 +1,5 @@
-//! Commits a transaction: its rows, its definitions and the topics of its tables change at one LSN.
+//! Commits a transaction: its rows, its *definitions* (the tables, views and other objects in the catalog) and the
+//! topics of its tables change at one LSN.
 //!
 //! The rights are checked again first, because they can have been revoked since the statements ran. The work is then
 //! taken out of the session, so the transaction ends even if the commit fails, and `execute/pending.rs` proposes it.
@@ -76,6 +77,7 @@ pub(crate) async fn commit_work(session: &mut SessionState) -> Result<(), SqlErr
     let has_changes = !pending.is_empty() || !rows.is_empty();
     commit_changes(session, pending, rows).await?;
     temporary_counters.into_iter().for_each(|counters| session.at.sequences.lock().keep_temporary(counters));
+    // If a change of access fails now, the rows and definitions stay committed.
     session.request.is_partly_committed |= has_changes && !grants.is_empty();
     run_grants(session, grants).await?;
 

@@ -1,8 +1,12 @@
-//! Proposes the records of a committing transaction to the log, in one entry with its changes of definitions.
+//! Proposes the records of a committing transaction to the log, in one entry with its changes of *definitions* (the
+//! tables, views and other objects in the catalog).
 //!
 //! A table that was created without `FROM TOPIC` owns a topic. This file finds the topics that the same entry must
 //! create and delete for such tables. It also refuses the commit if a written table has got a constraint against which
 //! the rows were not checked. `daybook_table` does the proposal and detects conflicts.
+//!
+//! In a transaction's copy of the catalog, a definition that it has created has the placeholder `UNCOMMITTED` as its
+//! LSN `created`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,6 +66,8 @@ pub(crate) async fn commit_rows(
     audited.extend(rows.created.iter().map(|name| AuditedChange::new("create_topic", name.clone())));
     // `_waiting` is dropped if the statement is cancelled, which tells the commit that nobody waits for it.
     let (_waiting, abandoned) = tokio::sync::oneshot::channel();
+    // The *stage* (the setting `daybook.ack`) says how far the entry must have come before the client gets its answer.
+    // `writing_shard` is the handle to the log, which refuses the entry if the session has lost its advisory locks.
     let commit = Commit {
         shard: session.writing_shard().acknowledging(session.settings.stage()),
         snapshot: rows.snapshot.unwrap_or_else(Cut::empty),
@@ -87,6 +93,7 @@ pub(crate) async fn commit_rows(
     session.request.is_committing = true;
     let committed = task.await.map_err(|error| SqlError::internal(error.to_string()))?;
     if let Ok(Some(lsn)) = committed {
+        // The later statements of this session must see the commit.
         session.saw(lsn).await;
     }
     session.request.is_committing = false;

@@ -1,6 +1,9 @@
 //! Applies the declaration of a table to the new rows of a write: evaluates its `CHECK` constraints, and takes values
 //! for its identity columns. It also records which version of the table was used, so that the commit fails if another
 //! session has added a constraint meanwhile.
+//!
+//! The rows of a table are the records of a topic. Several tables can read one topic, and at most one of them, with
+//! which it was created, has it as its `own_topic`.
 
 use std::sync::Arc;
 
@@ -84,6 +87,7 @@ pub(super) async fn check_rows(
     let Some((row, constraint)) = checks.first_violation(rows).await? else { return Ok(()) };
 
     let readable = Readable::table(table.definition.name.clone(), &table.definition);
+    // The error shows the failing row only to a user who may read the table, and whom no row policy restricts.
     let may_read = session.privileges.allows(Operation::Read, &readable)
         && !is_restricted_in(&session.privileges, &session.definitions(), table);
     let detail = may_read.then(|| table.failing_row(rows, row));

@@ -1,6 +1,9 @@
 //! Executes `COPY … FROM STDIN`, the fast way to insert many rows. The protocol splits the client's data into batches
 //! of columns. Other threads convert and encode each batch while the next one arrives. The rows then get the same
 //! checks as those of an `INSERT`, and are committed together.
+//!
+//! `copy.run` has the plan of the insert and its count of rows. `statement.run` continues the `COPY` statement for each
+//! batch, so that the work counts for its memory and can be cancelled.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -75,6 +78,7 @@ pub(crate) async fn add_copied_rows(
 pub(crate) async fn complete_copy(session: &mut SessionState, copy: &mut CopyIn) -> Result<Answer, SqlError> {
     let statement = Arc::clone(&copy.statement);
     statement.run(pin!(insert_prepared(session, copy, 0))).await?;
+    // Without `BEGIN`, the rows are committed now, unless more statements of the same request can follow.
     if !session.request.is_pipelined {
         statement.run(pin!(commit_implicit(session))).await?;
     }

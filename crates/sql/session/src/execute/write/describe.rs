@@ -1,4 +1,4 @@
-//! Returns the plan of an `INSERT`, `UPDATE`, `DELETE` or `MERGE` from the session's cache, or makes it, and checks the
+//! Returns the plan of an `INSERT`, `UPDATE`, `DELETE` or `MERGE` from its last execution, or makes it, and checks the
 //! rights.
 //!
 //! A driver that prepares a statement also asks for the types of its parameters and for the columns of `RETURNING`,
@@ -27,7 +27,8 @@ use crate::execute::query::plan_query;
 use crate::execute::session_state::SessionState;
 use crate::plan::Planned;
 
-/// The `writes` are those of one statement.
+/// Describes one statement. `writes` has one element, except for a `MERGE`, which has one for each clause. `given` has
+/// the types of parameters that the client has specified.
 pub(crate) fn describe_writes(
     session: &mut SessionState,
     writes: &[Write],
@@ -50,7 +51,9 @@ fn describe_write(
     fields: &mut Vec<Option<FieldRef>>,
 ) -> Result<Option<SchemaRef>, SqlError> {
     let plan = write_plan(session, write)?;
-    // While the scope is open, these queries can name the rows of the write, as `RETURNING` does.
+    // `RETURNING` and `ON CONFLICT` are planned as queries over internal tables that have the rows being written. These
+    // tables exist while `scope` lives, in `session.at`, the state that the session shares with its plans. With
+    // `is_blind`, the planner lets the queries scan the target table without the privilege SELECT.
     let scope = Scope::open(&session.at, &plan.table);
     let is_blind = writes_blindly(&session.privileges, &plan);
     scope.set(|written| written.is_blind = is_blind);
@@ -59,7 +62,8 @@ fn describe_write(
     for (index, column) in &plan.assigned {
         let field = fields[*index].get_or_insert_with(|| Arc::new(plan.table.definition.columns[*column].field()));
         // Only `NUMERIC`, our own encoding, has all values of `numeric`, but queries do not accept it for a parameter.
-        // So a parameter that occurs a second time gets a decimal. `write.parameters` is sorted, with each occurrence.
+        // A parameter that occurs a second time can be in a query too, as in `SET price = $1 WHERE price < $1`, so it
+        // gets an Arrow decimal. `write.parameters` is sorted, with each occurrence.
         if field.data_type().is_decimal() || *field.data_type() == NUMERIC {
             let second = write.parameters.partition_point(|other| other < index) + 1;
             *field =
@@ -81,6 +85,8 @@ fn describe_write(
 
 /// Returns the plan of `write`, and checks the rights of the user.
 pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<WritePlan>, SqlError> {
+    // The parsed statement keeps its last plan. That is used again if the table and its unique indexes are the same,
+    // and if row policies still do, or still do not, restrict the user (`is_restricted`).
     let mut kept = write.plan.lock();
     let earlier = kept.clone().and_then(|plan| plan.downcast::<WritePlan>().ok());
     let table = target_table(session, &write.table, earlier.as_ref().map(|plan| &plan.table))?;
@@ -106,7 +112,8 @@ pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<Wr
     plan.privileges(write).try_for_each(|privilege| session.privileges.authorize_write(privilege, &table.name))?;
 
     // `ON CONFLICT DO UPDATE` and `RETURNING` show rows without a query that names the table, so the right to read it
-    // is checked here. A user who may write to the topic as a Kafka producer needs no such right for `RETURNING`.
+    // is checked here. The rows of a table are the records of a topic. A user who may write to that topic as a Kafka
+    // producer needs no such right for `RETURNING`.
     let is_producer = || session.privileges.identity.allows(Operation::Write, Resource::topic(&table.topic));
     if matches!(plan.conflict, ConflictAction::Update(_)) || (plan.returning.is_some() && !is_producer()) {
         session.privileges.authorize_reads(&[Readable::table(table.name.clone(), table)])?;
@@ -120,7 +127,9 @@ pub(super) fn write_plan(session: &SessionState, write: &Write) -> Result<Arc<Wr
 pub(super) fn writes_blindly(privileges: &Privileges, plan: &WritePlan) -> bool {
     let table = &plan.table.definition;
     plan.reads_no_values
-        // A producer can change only the rows whose keys it knows, so its right does not extend to all rows.
+        // The right to produce to the table's topic also allows SQL writes. But a Kafka producer can change only the
+        // rows whose keys it knows, and a blind `DELETE FROM t` would let it change all. So such a user gets no
+        // exception, and needs SELECT.
         && !privileges.identity.allows(Operation::Write, Resource::topic(&table.topic))
         && !privileges.allows(Operation::Read, &Readable::table(table.name.clone(), table))
 }

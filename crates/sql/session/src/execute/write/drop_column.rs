@@ -1,6 +1,9 @@
 //! `ALTER TABLE … DROP COLUMN`. Only the definition changes: the existing records keep the field, and the table no
 //! longer reads it. Views that do not use the column keep their state. Definitions that use it prevent the statement,
 //! unless it has `CASCADE`.
+//!
+//! A *definition* is an object in the catalog, such as a table, a view, a sink or a row policy. The *users* of a column
+//! are the definitions that read it, not people. `privileges.sees` says whether a message may name one.
 
 use std::sync::Arc;
 

@@ -1,6 +1,10 @@
 //! Runs a `MERGE`, and finds the rows that a join has returned more than once.
 //!
 //! The queries of all clauses begin before the first write, so each clause sees the table as it was before the statement.
+//!
+//! Each `WHEN` clause is a separate `Write`, and a *run* is the state of its execution. `query_source` begins the query
+//! that finds its rows, and `write_source` writes them. `MergedRows` passes the changed keys from clause to clause, so
+//! that the statement fails if it would change a row twice.
 
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
@@ -17,7 +21,8 @@ pub(super) async fn execute_merge(
     clauses: &[Write],
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
-    // The runs share the internal relations of the write, which end with the first run that is dropped.
+    // The queries of a write read its current rows from internal tables, of which a session has one set. Dropping any
+    // run removes that set, so all runs are kept until the end.
     let mut runs = Vec::new();
     let mut results = Vec::new();
     for clause in clauses {
@@ -27,6 +32,8 @@ pub(super) async fn execute_merge(
         results.push(query_source(session, run).await?);
     }
 
+    // `reads` has the topics that the queries have read. `end_reads` records that the table has data from them, so that
+    // an erasure of personal data can find the copies. Each clause gets the whole list.
     let reads = session.transaction.reads.clone();
     let mut merged = MergedRows::default();
     for (run, result) in runs.iter_mut().zip(results) {

@@ -106,6 +106,8 @@ pub(super) fn new_rows(
     let mut updated = KeySet::new();
     let mut is_new = Vec::with_capacity(rows.num_rows());
     for (row, key) in records.hashes.iter().enumerate() {
+        // `is_handled` below means that the row conflicts on the arbiter, and `existing` is then the key of the stored
+        // row. It is `None` if the conflict is with an earlier new row, which `DO UPDATE` must not change again.
         let is_taken = |claims: &Claims<'_>| {
             claims.values[row].is_some_and(|value| claims.taken.contains_key(&value) || inserted.contains(&value))
         };

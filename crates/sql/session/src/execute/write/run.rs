@@ -32,7 +32,7 @@ pub(crate) struct Run {
     pub parameters: Vec<ScalarValue>,
     /// Lets the queries of this write, such as that for `RETURNING`, read its current batch of rows.
     pub scope: Scope,
-    /// The stored rows of the table.
+    /// The current rows of the table by key, which are kept beside its topic. `None` if it has no such store.
     pub stored: Option<TableHandle>,
     /// The keys, or the numbers of the rows, that must not be changed a second time.
     pub affected: KeySet,

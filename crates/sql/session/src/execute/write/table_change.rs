@@ -10,6 +10,7 @@ use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_definition;
 use crate::execute::session_state::SessionState;
 
+/// With `rebuilds_views`, the materialized views that read the table are computed again from the start.
 pub(super) async fn store_table(
     session: &mut SessionState,
     table: &CreateTable,
@@ -21,6 +22,7 @@ pub(super) async fn store_table(
     apply_change(session, Change::AlterTable { name, statement, rebuilds_views }).await
 }
 
+/// Applies `change` to the transaction's private copy of the catalog, so that its later statements see it.
 pub(super) async fn apply_change(session: &mut SessionState, change: Change) -> Result<(), SqlError> {
     change_definition(session, change).await?.map(drop).map_err(|error| refusal(&error))
 }

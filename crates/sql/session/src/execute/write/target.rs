@@ -24,6 +24,7 @@ pub(super) fn target_table(
     known: Option<&Arc<WritableTable>>,
 ) -> Result<Arc<WritableTable>, SqlError> {
     let name = session.search_path().resolve(schema.as_deref(), name);
+    // Only a user who may describe that name learns that it does not exist. Others get "permission denied".
     let Some(found) = session.named_definition(&name).filter(|found| session.privileges.sees(found)) else {
         session.privileges.authorize(Operation::Describe, Resource::view(&name))?;
         return Err(SqlError::unknown_relation(&name));
@@ -34,10 +35,12 @@ pub(super) fn target_table(
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("cannot change {kind} \"{name}\""))
             .with_hint("write to a table"));
     };
+    // A table is *stopped* while its owner lacks a right that it needs, such as that to read its topic.
     session.privileges.refuse_stopped(std::slice::from_ref(&name), &session.definitions())?;
 
     match known.filter(|known| known.definition == *definition) {
         Some(known) => Ok(Arc::clone(known)),
+        // A *captured* table is a copy that a source keeps of a table in another database.
         None if found.captured().is_some() => Err(SqlError::new(
             sqlstate::WRONG_OBJECT_TYPE,
             format!("cannot change table \"{name}\", which follows a source"),

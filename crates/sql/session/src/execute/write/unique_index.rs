@@ -2,6 +2,9 @@
 //!
 //! The rows are checked at the snapshot of the transaction, and its commit checks the later ones. The commit of a write fails
 //! if its table has a later unique index. So no row escapes both checks.
+//!
+//! The *snapshot* is the position in the log at which the transaction reads. A table's rows are the records of a topic,
+//! and the table *rejects* (omits) a record that does not fit its columns.
 
 use std::sync::Arc;
 
@@ -94,5 +97,6 @@ pub(super) async fn validate_unique(
             writes.claim(&table, Arc::clone(&key) as _, &values, &records)
         });
     }
+    // The commit fails if a row that was written after the snapshot repeats a value.
     with_writes(&session.shared, &session.at, |writes| writes.require_unique(&table, key, existing))
 }

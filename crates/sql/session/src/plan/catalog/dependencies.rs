@@ -1,4 +1,5 @@
-//! `daybook.dependencies`: which definition uses which other one. A row needs the right to describe both.
+//! `daybook.dependencies`: which *definition* (a table, a view, a function or another object in the catalog) directly
+//! uses which other one, for example the tables that a view reads. A row needs the right to describe both.
 
 use std::sync::Arc;
 

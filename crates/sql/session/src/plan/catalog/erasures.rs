@@ -19,6 +19,7 @@ pub(super) fn erasures(names: &SessionNames) -> SystemTable {
         let mut rows = Vec::new();
         let optional = |value: String| ScalarValue::Utf8((!value.is_empty()).then_some(value));
 
+        // An erasure with a `parent` only removes data that was derived from that of its parent, and is not listed.
         for erasure in erasures.iter().filter(|erasure| erasure.parent.is_none() && identity.is_administrator()) {
             let rule = erasure.rules.first();
             rows.extend(shared.shard.erasure_locations(erasure.lsn).into_iter().map(|location| {

@@ -10,6 +10,8 @@ use crate::authorize::privileges::readable::is_restricted;
 use crate::plan::names::SessionNames;
 
 pub(super) fn placements(names: &SessionNames) -> SystemTable {
+    // `members` is the label in the object's option of that name. Only members with that label keep the object, unless
+    // there is another `reason`, such as a view that reads it there.
     let mut fields = vec![text("name"), text("kind"), text("members"), bigint("node"), text("role"), text("region")];
     fields.extend([text("reason"), text("state"), bigint("lag_records"), float("lag_seconds")]);
 

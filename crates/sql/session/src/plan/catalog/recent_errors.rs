@@ -47,6 +47,8 @@ pub(super) fn recent_errors(names: &SessionNames) -> SystemTable {
 fn of_sources(names: &SessionNames) -> Vec<History> {
     let mut histories = Vec::new();
     for (name, status) in statuses(&names.privileges) {
+        // `with_ends` pairs each error with whether it has ended. The closure says whether that table, or for `None`
+        // the whole source, still fails.
         let errors = status.recent_errors.with_ends(|table| match table {
             Some(table) => status.stopped_tables().any(|(stopped, _)| stopped.name.to_string() == table),
             None => status.state.reason().is_some(),

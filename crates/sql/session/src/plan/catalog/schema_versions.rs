@@ -1,5 +1,8 @@
 //! The system table `daybook.schema_versions`. Each migration of a table that a source captures gives its records a new
 //! list of columns, and this table shows these versions. It can reveal values, so it needs the right to read the topic.
+//!
+//! A *source* copies (*captures*) a table of another database into a topic, and a *migration* is a change of its
+//! columns there. `missing_value` is what the records from before a column was added have in it.
 
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;

@@ -2,6 +2,9 @@
 //! has set aside because it could not deliver them.
 //!
 //! Errors and parked rows contain values of the input, so they need READ on the sink.
+//!
+//! A *sink* sends the changes of tables or views to another system. Its *stop reason* is set while its owner lacks a
+//! right that it needs. `lsn` is a position in our log.
 
 use std::sync::Arc;
 

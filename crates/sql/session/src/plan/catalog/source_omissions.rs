@@ -2,6 +2,9 @@
 //! upstream database that a source does not copy completely, so that the user should not assume an exact copy.
 //!
 //! An omission names a table and its columns. So it needs the same rights as the row of that table in `daybook.source_tables`.
+//!
+//! A *source* copies the tables of another (*upstream*) database, and follows their changes. A *sink* `FROM SOURCE`
+//! sends all these tables on to a third system.
 
 use std::collections::BTreeSet;
 

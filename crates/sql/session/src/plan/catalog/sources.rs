@@ -1,6 +1,9 @@
 //! The system tables `daybook.sources` and `daybook.source_tables`, in which an operator sees whether a source works:
 //! its state, its lag and its error, and for each captured table the progress of its copy. The rows combine the stored
 //! definitions with the status that the running sources report.
+//!
+//! A *source* follows the changes of another system, and a *captured* table is one of the tables that it copies from a
+//! database. A source that mirrors topics can be *promoted*, which ends it and makes its topics writable.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -173,6 +173,7 @@ impl Pages {
 
 fn row(topic: &str, stream: &[u8], state: &Stream) -> Vec<ScalarValue> {
     let stream = String::from_utf8_lossy(stream);
+    // The *category* of `order-17` is `order`.
     let category = stream.split('-').next().unwrap_or_default().to_owned();
     vec![
         texts(topic),

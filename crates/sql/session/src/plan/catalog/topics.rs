@@ -12,6 +12,8 @@ use super::distances::{rounded, sample};
 use super::system_table::{Row, SystemTable, bigint, boolean, float, integer, number, text, texts};
 use crate::authorize::privileges::Privileges;
 
+/// The positions of `write_rate` and `write_bytes_rate` in `daybook.partitions`. They need a `Sample` of the load on
+/// all partitions, so they are filled in only if a query reads them.
 const RATE_COLUMNS: Range<usize> = 6..8;
 
 pub(super) fn topics(privileges: &Privileges) -> SystemTable {

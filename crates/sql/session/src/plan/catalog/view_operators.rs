@@ -39,8 +39,9 @@ pub(super) fn view_operators(names: &SessionNames) -> SystemTable {
     })
 }
 
-/// Whether the user may see the sizes and the processor time of a table or a view. They count the rows that a policy hides,
-/// and the records that its owner may no longer read.
+/// Whether the user may see the sizes and the processor time of a table or a view. These figures include hidden rows.
+/// So they are withheld if row policies restrict the user, or if the relation has a *stop reason*, which means that its
+/// owner may no longer read its input.
 pub(crate) fn sees_figures(privileges: &Privileges, relation: &Arc<CatalogItem>, all: &Arc<SqlCatalog>) -> bool {
     privileges.sees(relation)
         && !is_restricted(&privileges.identity, relation)

@@ -121,7 +121,8 @@ fn replacing_table(old: &CatalogItem, columns: Vec<ResultColumn>) -> Result<Resu
     Ok(result)
 }
 
-/// The author of a view needs no rights on topics, so the name has a random part.
+/// The author of a view needs no rights on topics. If it could choose the name, Kafka producers could later write
+/// there, and the view would show it their records. So the name has a random part.
 fn topic_name(session: &SessionState, view: &str) -> Result<String, SqlError> {
     let legal = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '-') { c } else { '_' };
     let name = String::from_iter(view.chars().map(legal).take(NAME_CHARACTERS_MAX));

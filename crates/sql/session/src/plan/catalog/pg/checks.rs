@@ -27,6 +27,8 @@ pub(super) fn check_row(relation: &RelationInfo, table: i32, check: &Check) -> R
 
     let columns = numbers(columns.map(|(_, number)| number))?;
     let mut row = constraint_row(relation, &check.name, oid_of(table, check), table, columns)?;
+    // `constraint_row` builds the row of a key. These are the positions of the columns that differ for a `CHECK`:
+    // `contype`, `convalidated`, `conindid`, `connoinherit` and `conbin`.
     let different = [
         (3, texts("c")),
         (6, ScalarValue::Boolean(Some(check.is_validated))),

@@ -36,7 +36,7 @@ pub(super) fn pg_locks(names: &SessionNames) -> SystemTable {
     let privileges = names.privileges.clone();
     let columns = fields.len();
     SystemTable::new(fields, move || {
-        // End users must not learn who else is signed in.
+        // End users, who are the customers of an application, must not learn who else is signed in.
         if privileges.identity.is_end_user() {
             return Ok(Vec::new());
         }

@@ -2,6 +2,9 @@
 //!
 //! In PostgreSQL, such a value is an OID that is printed as a name. In Daybook, the cast of a name gives an OID, and
 //! that of an OID gives a name. So where a query prints the cast of a name, it needs a second cast.
+//!
+//! For example, `'orders'::regclass::text` becomes `'orders'::regclass::regclass::text`. The first cast gives the OID,
+//! and the second one its name.
 
 use datafusion::sql::sqlparser::ast::{
     Array, ArrayElemTypeDef, BinaryOperator, DataType, Expr, Query, SelectItem, SetExpr, Value, ValueWithSpan,

@@ -130,6 +130,7 @@ fn plain(data_type: &DataType) -> (i32, i16, i32) {
         DataType::Timestamp(_, None) => (1114, 8, -1),
         DataType::Timestamp(_, Some(_)) => (1184, 8, -1),
         DataType::Interval(_) | DataType::Duration(_) => (1186, 16, -1),
+        // This Arrow type has our own encoding of `numeric`.
         DataType::LargeBinary => (1700, -1, -1),
         DataType::Binary | DataType::BinaryView | DataType::FixedSizeBinary(_) => (17, -1, -1),
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
@@ -139,6 +140,7 @@ fn plain(data_type: &DataType) -> (i32, i16, i32) {
     }
 }
 
+/// The OID of the array type for the OID of an element type. Any unlisted one gives `text[]`.
 fn array_of(element: i32) -> i32 {
     match element {
         16 => 1000,

@@ -71,6 +71,8 @@ pub(super) fn pg_policies(names: &SessionNames) -> SystemTable {
     })
 }
 
+/// Each policy's entry in the catalog, with its parsed statement. The roles to which a policy applies are stored as the
+/// `grants` of that entry.
 fn visible(names: &SessionNames) -> impl Iterator<Item = (&CatalogItem, Cow<'_, CreatePolicy>)> {
     let policies = names.definitions.of_kind(DefinitionKind::Policy).filter(|policy| names.privileges.sees(policy));
     policies.filter_map(|stored| Some((&**stored, names.definitions.effective_policy(stored).ok()?)))

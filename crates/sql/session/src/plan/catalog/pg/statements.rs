@@ -43,6 +43,7 @@ pub(super) fn pg_stat_statements(names: &SessionNames) -> SystemTable {
     let own_oid = roles.oid(names.settings.current_user());
     SystemTable::new(fields, move || {
         let row_of = |listed: ListedEntry| {
+            // `is_of_end_users` marks the statements of the customers of an application, who sign in with a JWT.
             let is_own = !listed.is_of_end_users && listed.user == caller.current_user();
             let user_oid = if is_own { own_oid } else { roles.oid(daybook_auth::name_in_sql(&listed.user)) };
             row(listed, user_oid)
