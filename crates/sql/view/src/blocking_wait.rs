@@ -1,7 +1,7 @@
 //! Blocks the current thread on a future, up to a deadline.
 //!
-//! The steps of a view are synchronous code on the threads of its own pool, outside Tokio. They sometimes have to wait
-//! for something asynchronous, such as a request to stop or the answer to a proposal.
+//! A materialized view is updated by synchronous code on the threads of its own pool, outside Tokio. That code
+//! sometimes has to wait for something asynchronous, such as a request to stop or the answer to a proposal.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};

@@ -23,6 +23,7 @@ use crate::removed_input::StoredInput;
 use crate::run_error::{RunError, lost};
 use crate::state_dir::has_checkpoint;
 
+/// The names of two tables in the store: that of this metadata, and that of the rows. The keys of `META` follow.
 pub(crate) const META: &str = "view";
 pub(crate) const RESULT: &str = "result";
 
@@ -98,6 +99,8 @@ pub fn is_table_before(dir: &Path, lsn: Lsn) -> bool {
     has_checkpoint(dir) && stored_lsn().is_some_and(|stored| stored < lsn)
 }
 
+/// `definition_hash` identifies what the stored state depends on. If the checkpoint has another, the state must be
+/// built again.
 pub(crate) fn check_definition(meta: &KvTable, definition_hash: u128) -> Result<(), RunError> {
     match meta.get(DEFINITION).map_err(lost)? {
         Some(stored) if stored[..] != definition_hash.to_be_bytes() => Err(RunError::Rebuild(

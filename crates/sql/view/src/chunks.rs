@@ -64,7 +64,7 @@ pub(crate) struct RelationChunks {
     schema: SchemaRef,
     /// What the relation reads, also through other views.
     inputs: Vec<Arc<Relation>>,
-    /// For a table, the last erasure that its rows reflect.
+    /// For a table, the LSN of the last erasure (a removal of a person's records) that its rows reflect.
     erased: Option<Lsn>,
     ranges: Mutex<ChunkRanges>,
     /// Only the thread that holds this lock divides and combines ranges, or gives them chunks.
@@ -73,7 +73,8 @@ pub(crate) struct RelationChunks {
     has_new_chunks: AtomicBool,
     /// Whether the cache can have chunks of this relation that no range uses.
     has_unused_chunks: AtomicBool,
-    /// Whether the last change of the rows was a part of a large step, and has succeeded.
+    /// Whether the last change of the rows was one part of a large update that is applied in several, and has
+    /// succeeded.
     is_between_parts: AtomicBool,
 }
 
@@ -99,7 +100,8 @@ impl RelationChunks {
         })
     }
 
-    /// For a frozen state with this many rows, which is always read from its store.
+    /// For a *frozen* state, which is a read-only snapshot of the relation. It has this many rows, and is always read
+    /// from its store.
     pub fn without_chunks(&self, rows: u64) -> Arc<Self> {
         Self::new(&ColumnCache::default(), &[], &self.codec, self.erased, ChunkRanges::without_chunks(rows as i64))
     }

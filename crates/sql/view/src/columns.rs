@@ -68,8 +68,8 @@ pub(crate) fn without_labels(comparison: Comparison) -> Comparison {
     }
 }
 
-/// Gives the values of the column `present` of `relation` the type with which a view was planned. The error is the reason
-/// why that view stalls.
+/// Gives the values of the column `present` of `relation` the type with which a view was planned. The error is the
+/// reason why that view *stalls*: it stops, and queries of it fail.
 pub(crate) fn converted(
     values: &ArrayRef,
     present: &Field,

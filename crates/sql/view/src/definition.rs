@@ -1,6 +1,6 @@
 //! Parses and checks the options of `CREATE MATERIALIZED VIEW … WITH (…)`, such as `retain`, `topic` and `on_error`.
 //!
-//! The result is a `ViewDefinition`, which tells the runner how to maintain the view. A table with a key runs like a
+//! The result is a `ViewDefinition`, which tells the job of the view how to maintain it. A table with a key runs like a
 //! view, so it gets one too.
 
 use daybook_query::{CreateView, SqlError};
@@ -29,9 +29,11 @@ pub struct ViewDefinition {
     pub skips_errors: bool,
     /// Whether it is a table with keys. `select` is then its statement.
     pub is_table: bool,
-    /// Whether it is a table with the option `retain`. It takes one step for each LSN, however far it is behind.
+    /// Whether it is a table with the option `retain`. It then applies the changes of each LSN separately, however far
+    /// it is behind, so that it can be read as of each.
     pub keeps_every_lsn: bool,
-    /// Whether it belongs to a sink that appends. It then keeps a row only until that is delivered.
+    /// Whether it computes the rows of a sink that only appends them to another system. It then keeps a row only until
+    /// that is delivered.
     pub has_outbox: bool,
     /// Whether that sink appends events. Its rows are then sorted by their *causes*, which are the input events from
     /// which they were derived.

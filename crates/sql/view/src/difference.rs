@@ -1,7 +1,9 @@
 //! Computes the change that turns one multiset of rows into another: old rows to retract, and new rows to insert.
 //!
-//! This is needed when a reader cannot follow the changes of a relation, for example because that relation was
-//! replaced. For the old rows `a, b, b` and the new rows `b, c`, the result is `-a, -b, +c`.
+//! This is needed when a reader, such as a dependent view or a sink, cannot follow the changes of a relation, for
+//! example because that relation was replaced. For the old rows `a, b, b` and the new rows `b, c`, the result is
+//! `-a, -b, +c`. It is emitted as `ZBatch`es, in which each row has a *weight*: the number of added copies, which is
+//! negative for a removal.
 //!
 //! Neither side has to be sorted or to fit in memory. The first scan of the new rows counts them by their hashes. The
 //! old rows are then checked against these counts, and a second scan finds the new rows that remain. So the memory is a

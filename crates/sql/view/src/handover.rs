@@ -1,7 +1,8 @@
 //! Gives a sink the difference between the relation that it has read and the one that it reads now.
 //!
-//! A sink continues at its position by reading the changes of its input after that LSN. If a view is replaced, the new view
-//! does not have these changes, because it has its own history. Without them, the sink would have to send all rows again.
+//! A *sink* sends the changes of a table or view to another system. It continues at its position by reading the changes
+//! of its input after that LSN. If a view is replaced, the new view does not have these changes, because it has its own
+//! history. Without them, the sink would have to send all rows again.
 //!
 //! For example, a sink has committed LSN 90, and its view is replaced at LSN 100. The *handover* then has these changes:
 //!
@@ -13,8 +14,9 @@
 //! After them, the sink reads the changes of the new view. Every member that keeps both relations computes the handover, and
 //! stores it in a directory of its own. So the sink can be paused, be restarted, or move to another member.
 //!
-//! A handover is only a cache. If a member has none, the sink sends all rows again. The changes of one step are stored
-//! as one or more *pieces*.
+//! A handover is only a cache. If a member has none, the sink sends all rows again. A *step* is one update of a view,
+//! from the LSN `after` to `lsn`. Its changes are stored as one or more *pieces*. It *skips LSNs* if it combines
+//! several writes, so a sink cannot continue from an LSN within it.
 
 mod compute;
 mod set;
@@ -72,7 +74,7 @@ pub(crate) enum State {
 /// A complete handover.
 pub(crate) struct HandedChanges {
     pub summary: Summary,
-    /// Distinguishes its pieces from those of a relation.
+    /// A random number in the `location` of its pieces, which distinguishes them from those of a relation.
     opening: u64,
     table: KvTable,
     _tables: Tables,

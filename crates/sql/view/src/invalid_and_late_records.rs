@@ -9,7 +9,8 @@ use bytes::Bytes;
 use daybook_types::codec::{Codec, Copied, DecodeError, Layout, Reader, Writer};
 use daybook_types::{Offset, PartitionId, TimestampMs};
 
-/// The reasons for records that were removed although a table or a view held them.
+/// The reasons for records that were removed before a table or a view had processed them. Retention and compaction wait
+/// for such a reader, but only up to a limit.
 pub(crate) const REMOVED_UNSTORED: &str = "the records were removed before the table had stored them; restore a backup, \
     or drop the table and create it again from the remaining records";
 pub(crate) const COMPACTED_UNREAD: &str = "records near this offset were compacted or scavenged before the query read them, so the \

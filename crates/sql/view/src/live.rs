@@ -8,7 +8,8 @@
 //! - [`LiveState`] has the operators and the store.
 //! - [`LiveOutput`] publishes the rows, their indexes and their changes.
 //!
-//! `pass.rs` chooses the steps, `advance.rs` takes one, and `store.rs` writes all three parts in one batch.
+//! A *step* applies the input up to a later LSN, and readers see all its changes at once. `pass.rs` chooses the steps,
+//! `advance.rs` takes one, and `store.rs` writes all three parts in one batch.
 
 mod advance;
 mod erasure;
@@ -62,6 +63,8 @@ impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
         let _measured = self.context.measure(Work::Other);
+        // `pass` takes the steps that are due. `clean_erased` does a part of removing the data of erased records
+        // (usually those of one person) from the store.
         let has_moved = self.pass()? | self.clean_erased()?;
         if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;
@@ -73,6 +76,8 @@ impl Live<'_> {
             self.tick();
             self.checkpoint_if_input_compacted()?;
             self.fit_memory_share()?;
+            // If input was removed before this member read it, this fails so that the state of a member that has missed
+            // less is copied.
             self.input.prefer_better_state()?;
         }
         Ok(has_moved)

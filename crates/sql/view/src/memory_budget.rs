@@ -6,7 +6,8 @@
 //! of 100 MB and relations of 10, 80 and 90 MB, the two large ones may keep 45 MB each. Each relation evicts its own
 //! state, after a checkpoint and about once a second.
 //!
-//! The steps with much input that are running share a quarter of the limit for their buffers.
+//! A *step* is one atomic update of a relation. The steps with much input that are running share up to a quarter of the
+//! limit for their buffers, which the state then cannot use.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! The limits and intervals with which all tables and views of a node are maintained. The node fills them from its
 //! settings, and passes them to `Views::start`. `OtherMembers` is how the node lets a view fetch the state of another
 //! member.
+//!
+//! A *step* is one atomic update of a table or view. Its *history* is the recent changes that it keeps for `AS OF` and
+//! for subscriptions. A *member* is a server of the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

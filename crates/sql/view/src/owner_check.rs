@@ -4,8 +4,8 @@
 //! through it. Rights are known to the SQL engine in a higher layer, which starts after the views. It registers its
 //! check here.
 //!
-//! Invariant: until the engine has started, no definition that can depend on an owner is allowed. So no row leaves
-//! unchecked after a restart.
+//! Invariant: until the engine has started, every verdict is `Unknown` if any SQL object (*definition*) has an owner.
+//! So no row leaves unchecked after a restart.
 
 use std::sync::Weak;
 

@@ -1,5 +1,5 @@
-//! Plans materialized views over a set of definitions. These can be the definitions in the log, or those of an open
-//! transaction.
+//! Plans materialized views over a set of *definitions*, which are the SQL objects of the catalog. These can be the
+//! definitions in the log, or those of an open transaction.
 //!
 //! `bind` plans a new view, and returns its *binding*, which records what each name in its query means now. The binding
 //! is stored with the view. `plan` later plans the view from that binding alone, so that each member and each restart
@@ -25,7 +25,8 @@ pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
     /// Whether the views that it binds keep the events of streams that are deleted later ([`Binding::keeps_events`]).
     pub keeps_events: bool,
-    /// The shapes of the running views, by the names of their states. These views are not planned again.
+    /// The shapes of the running views, by the names of their *states*. A state is the stored data of one version of a
+    /// view. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
     /// The shapes of the views that this planner has planned itself, by their names.
     planned: Arc<Mutex<BTreeMap<String, Arc<Shape>>>>,
@@ -97,6 +98,7 @@ impl Planner {
         };
 
         let bound = plan_with(InputColumns::new())?;
+        // `converted` has the columns whose type has changed, and `inputs` has what the view reads from topics.
         if bound.converted.is_empty() || !bound.inputs.is_empty() {
             return Ok(bound);
         }

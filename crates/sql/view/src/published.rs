@@ -3,6 +3,10 @@
 //! The runner of the relation changes it under the write lock `SharedView::kept`. Queries, subscriptions, sinks and
 //! dependent views take the read lock, so all parts that they see belong to the same LSN. Variables of this type are
 //! usually called `kept`.
+//!
+//! A *step* is one atomic update of the relation. An *erasure* removes chosen records, usually those of one person, and
+//! a table must not be read until it has applied it. The `codec` encodes the rows, and its address also tells whether
+//! the store was opened again.
 
 use std::sync::Arc;
 

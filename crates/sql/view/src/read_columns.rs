@@ -1,5 +1,5 @@
 //! Finds out what migrations have done to the columns that a view reads from its tables. The result tells the running
-//! view whether it can continue, must wait or must stall.
+//! view whether it can continue, must wait or must *stall*, which stops it and makes its queries fail.
 //!
 //! A view is planned from the statements that its tables had when it was created. For example, `SELECT sum(amount) FROM
 //! orders` reads the column with the id 2. The table can change later:
@@ -11,7 +11,8 @@
 //! | Column 5 takes the name of the dropped column | waits for the values of column 5, and then reads it instead |
 //! | The column gets another type | is planned with that type, or converts each value: see `planner.rs` |
 //!
-//! Everything here depends only on the definitions, so all members decide alike.
+//! Everything here depends only on the catalog (`definitions`), so all servers of a cluster decide alike. `column_for`
+//! finds the present column with an id, or else its successor.
 //!
 //! Column 5 in this example is the *successor* of column 2. A *captured* table is one that a source copies from another
 //! database. After a migration there, the source may have to read the table again before a column has its values.
@@ -158,6 +159,7 @@ impl ReadTable {
                 // A record must not be rejected because of a value that the view does not use.
                 _ => {
                     column.nullable = true;
+                    // With no path to read, the column is always NULL.
                     column.origin = ColumnOrigin::AnyValue(Vec::new());
                     column.missing_value = None;
                 }

@@ -1,7 +1,7 @@
 //! Keeps the last errors of a table or view, so that a user can still see them after it has recovered.
 //!
-//! They are only in the memory of each member. A text that can quote a row is never kept, because an erasure could not
-//! reach it there. Of such an error, only the SQLSTATE remains.
+//! They are only in the memory of each server. A text that can quote a row is never kept, because the erasure of a
+//! person's data could not reach it there. Of such an error, only the SQLSTATE remains.
 
 use daybook_connector_statements::recent_errors::RecentError;
 use daybook_types::TimestampMs;
@@ -19,7 +19,7 @@ impl ViewHandle {
         self.shared.status.recent_errors.lock().with_ends(|_| is_failing)
     }
 
-    /// Remembers why the changelog of the view could not be written.
+    /// Remembers why the *changelog* of the view, the topic that receives its changes, could not be written.
     pub fn note_changelog_error(&self, error: RecentError) {
         let message = format!("its changelog topic cannot be written: {}", error.message);
         self.shared.status.recent_errors.lock().note(RecentError { message, member: None, ..error });
@@ -45,7 +45,7 @@ impl SharedView {
         }
     }
 
-    /// Gives the errors to the next run of the same state.
+    /// Gives the errors to the job that maintains the same stored rows after this one.
     pub fn pass_errors_to(&self, next: &Self) {
         let errors = self.status.recent_errors.lock().clone();
         *next.status.recent_errors.lock() = errors;

@@ -1,8 +1,8 @@
 //! Decides whether the log still has all records from which a view was computed.
 //!
-//! If it has, the state of the view can be discarded and built again. If retention, compaction or a deletion has
-//! removed some, that state is the only copy of their effect. Statements that replace a view, erasures and the recovery
-//! from damage all ask this first.
+//! If it has, the *state* of the view, which is its stored rows and the data of its operators, can be discarded and
+//! built again. If retention, compaction or a deletion has removed some, that state is the only copy of their effect.
+//! Statements that replace a view, erasures and the recovery from damage all ask this first.
 //!
 //! The log records when each topic was created, and when it last lost records. The definition of a view records its
 //! topics, and the LSN at which its state was created. For example, a view from LSN 100 is incomplete if its topic was
@@ -46,8 +46,8 @@ pub(crate) struct ViewOrigin {
 }
 
 impl ViewOrigin {
-    /// The input of a view as its binding names it, but with the present topic of each table that a source has moved to
-    /// another one.
+    /// The input of a view as its `binding` names it, which records what the names in its query meant at its creation,
+    /// but with the present topic of each table that a source has moved to another one.
     pub fn of(binding: &Binding, definitions: &SqlCatalog) -> Self {
         let moved = binding.moved_topics(definitions);
         let moved_to = moved.values().cloned().collect();
@@ -137,6 +137,7 @@ impl ViewOrigin {
             }
         }
 
+        // If a new build would miss exactly the offsets that the stored state has missed, it loses nothing.
         Ok(incomplete.filter(|_| stored.is_none_or(|stored| stored.missed != missed)))
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! `views/jobs.rs` creates the context when it starts the relation. After an error, the runner drops everything that it
 //! has opened, and opens the last checkpoint again. The context stays, so it also carries what the next attempt must
-//! know, such as the first LSN at which a step may end.
+//! know, such as the first LSN at which a step may end. The *runner* is the job that maintains the relation, and a
+//! *step* is one atomic update of it.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -34,7 +35,7 @@ pub(crate) struct RunContext {
     pub shared: Arc<SharedView>,
     pub compiled: Compiled,
     pub definition: ViewDefinition,
-    /// Whether it belongs to a subscription, and so has no definition.
+    /// Whether it belongs to a subscription, and so is not in the catalog.
     pub is_temporary: bool,
     /// The topics that the state is computed from, and the LSN at which it was created.
     pub origin: ViewOrigin,
@@ -48,8 +49,8 @@ pub(crate) struct RunContext {
     pub options: ViewOptions,
     pub memory: MemoryShare,
     pub wake_ups: Arc<WakeUps>,
-    /// No step should end before this LSN, because compaction has made an earlier cut of the input unreadable, a
-    /// column lacks its values there, or the result at such a cut does not fit in memory.
+    /// No step should end before this LSN, because compaction has made the input at an earlier LSN unreadable, a column
+    /// lacks its values there, or the result at such an LSN does not fit in memory.
     pub readable_from: Mutex<Lsn>,
     /// Whether the next opening must not continue the changes of its stored inputs: see [`RunError::UnfitValue`].
     pub must_compare_inputs: AtomicBool,

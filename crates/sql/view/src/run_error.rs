@@ -17,7 +17,7 @@ const RESTART_OR_REPLACE: &str = "restart the server, or replace the view with a
 /// Why a view stopped processing. Only `InvalidRow` may quote values, because the other reasons are logged.
 #[derive(Debug, Error)]
 pub(crate) enum RunError {
-    /// A permanent failure. The reason includes the remedy.
+    /// A permanent failure. The view stops, and queries of it fail. The reason includes the remedy.
     #[error("{0}")]
     Stalled(String),
     /// Like `Stalled`, caused by a row.
@@ -123,6 +123,7 @@ pub(crate) fn cannot_encode(error: impl std::fmt::Display) -> RunError {
     ))
 }
 
+/// Like [`state_failed`], but takes every error for a loss of the stored state.
 pub(crate) fn lost(error: TablesError) -> RunError {
     RunError::Rebuild(error.to_string())
 }

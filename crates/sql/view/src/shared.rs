@@ -59,8 +59,9 @@ pub(crate) struct SharedView {
     pub status: RunStatus,
     pub registration: Registration,
     pub requests: Requests,
+    /// Wakes the runner, and has the LSN that readers want it to reach.
     pub interest: Arc<Interest>,
-    /// Its hold on the changes of the tables and views that it reads.
+    /// Makes the tables and views that it reads keep the changes that it has not processed yet.
     pub hold: Arc<Hold>,
     pub holders: Holders,
     pub router: Router,
@@ -90,7 +91,7 @@ impl SharedView {
         }
     }
 
-    /// Whether the state is still open as it was when it had this codec.
+    /// Whether the store has not been opened again since it had this codec. Each opening creates a new one.
     pub fn is_opened_with(&self, codec: &Arc<RowCodec>) -> bool {
         self.recent().is_some_and(|kept| Arc::ptr_eq(&kept.codec, codec))
     }
@@ -165,7 +166,8 @@ impl SharedView {
         SnapshotError::Unreadable { view: self.name(), cause: cause.to_string() }
     }
 
-    /// The links give the id, because another definition can have taken the name since the view last advanced.
+    /// Whether the owner of the view still has the rights to run it. The *links*, which connect the view to one version
+    /// of the catalog, give its id, because another object can have taken the name since the view last advanced.
     pub fn owner_verdict(&self) -> OwnerVerdict {
         self.links().id.map_or(OwnerVerdict::Unknown, |id| self.owner_check.verdict(id, &self.shard))
     }

@@ -1,8 +1,9 @@
 //! The *marks* of a sink that appends the rows of a query: the LSNs at which it divides those rows into batches.
 //!
 //! A batch has the rows that the result has gained between two marks. If the sink moves to another member or repeats a
-//! batch, it must find the same rows there. Views normally combine writes into steps as they like, so the members have
-//! to agree on where a step ends.
+//! batch, it must find the same rows there. Each member (server) computes the view itself, and normally chooses by
+//! itself which writes it combines into one atomic update (*step*). Here the members have to agree on where a step
+//! ends.
 //!
 //! A mark is the LSN of the entry that sets it, so a member knows it before its views can pass it. The view of the
 //! sink, and the views that this one reads, never skip a mark that they can reach. This file reads the marks from the

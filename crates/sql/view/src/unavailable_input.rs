@@ -1,4 +1,5 @@
-//! Retries a read of a view's input while the data shard that stores the partition is unavailable.
+//! Retries a read of a view's input while the *data shard* is unavailable, which is the Raft group that stores the
+//! partition.
 //!
 //! That usually lasts only for an election. An error would close the view and end its subscriptions, so the read waits
 //! for up to 15 seconds. After a longer outage, the view reports the cause, and later resumes from its checkpoint.
@@ -13,7 +14,8 @@ use crate::run_error::RunError;
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The next item of `visible`, other than an unavailable shard.
+/// The next committed records that `visible` reads from a partition. The inner error is any failure other than an
+/// unavailable shard.
 pub(crate) fn next_available(
     visible: &mut VisibleRecords,
     is_stopping: &dyn Fn() -> bool,

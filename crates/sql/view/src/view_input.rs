@@ -106,6 +106,7 @@ impl ViewInput {
         }
     }
 
+    /// Describes the input to the operators. They learn which rows are final only if `is_relied_on` is set.
     pub fn source(&self, id: SourceId) -> Source {
         let schema = self.table.schema();
         let key = self.key.as_ref().and_then(|key| key.iter().map(|name| schema.index_of(name).ok()).collect());

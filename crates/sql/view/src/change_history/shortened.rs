@@ -1,8 +1,9 @@
 //! Records why the history of a table is shorter than its option `retain` asks for.
 //!
 //! A table with `retain = '7 days'` should keep its changes for a week. It loses them earlier if they exceed a size
-//! limit, or after a very large transaction, an erasure or some migrations. The time and the cause of the last such
-//! loss are stored with the checkpoint, so that a query of earlier row versions can tell its user.
+//! limit, or after a very large transaction, an erasure of personal data, or some changes of its columns. The time and
+//! the cause of the last such loss are stored with the checkpoint, so that a query of earlier row versions can tell its
+//! user.
 
 use bytes::Buf;
 use daybook_kv::{KvTable, TablesBatch};
@@ -25,6 +26,7 @@ pub struct Shortened {
 pub enum ShortenedBy {
     /// The size or the number of changes in `retain`.
     Limits = 0,
+    /// The table has applied more changes at once than it can keep.
     LargeStep = 1,
     Erasure = 2,
     Columns = 3,

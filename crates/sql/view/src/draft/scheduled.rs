@@ -1,5 +1,5 @@
 //! Keeps row policies from reading a materialized view that is refreshed on a schedule. `Draft::finish` runs this check
-//! before changes to definitions are proposed.
+//! before a transaction commits. A `Draft` is the catalog of SQL objects with the changes of that transaction.
 //!
 //! Suppose that a policy allows the rows of the teams in such a view. A user who was removed from a team would keep its rows
 //! until the next refresh, and permanently if the refreshes fail.
@@ -15,6 +15,7 @@ impl Draft {
     /// Fails if a condition of a policy would read such a view, directly or through other views.
     pub(super) fn refuse_scheduled_policy_inputs(&self) -> Result<(), SqlError> {
         let all = &self.definitions;
+        // `altered` is `UNCOMMITTED` for the objects that this transaction has created or changed.
         if all.all().all(|item| item.altered != UNCOMMITTED) {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! Keeps the temporary tables and views of a session out of the log.
 //!
 //! They exist only in that session's copy of the catalog, and end with it. A `Draft` collects the changes of a
-//! transaction to definitions, and asks here whether each must also be proposed to the log.
+//! transaction to SQL objects (*definitions*), and asks here whether each must also be proposed to the log.
 //!
 //! Invariant: a change for the log neither names a temporary object nor depends on one.
 

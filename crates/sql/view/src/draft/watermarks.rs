@@ -1,8 +1,10 @@
-//! Refuses a transaction that would create two tables with different event times, but one watermark.
+//! Refuses a transaction that would create two tables with different event times, but one watermark. A *watermark* is
+//! the event time up to which a table assumes that all records have arrived. It omits earlier ones as *late*.
 //!
 //! Suppose that two new tables read the same topic and have the same `WATERMARK` clause, but take their times from
 //! different fields. The log could not tell their watermarks apart, so the times of one table would make records of the
-//! other late. `Draft::finish` runs this check before the definitions are proposed.
+//! other late. `Draft::finish` runs this check before the commit. A `Draft` is the catalog with the changes of the
+//! transaction, in which new tables have the LSN `UNCOMMITTED`.
 
 use std::collections::BTreeMap;
 

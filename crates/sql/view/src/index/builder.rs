@@ -1,7 +1,8 @@
 //! Fills the new indexes of a table or view, and removes the entries of dropped ones.
 //!
-//! Both can take long, so the runner does one batch between two steps, and the relation stays current. A new index gets
-//! all later changes at once, and the existing rows from a snapshot. It is used only when it is complete.
+//! Both can take long, so the job that maintains the relation does one batch between two updates, and the relation
+//! stays current. A new index gets all later changes at once, and the existing rows from a snapshot. It is used only
+//! when it is complete.
 //!
 //! All entries of one index begin with its number, which is called its *prefix*. `IndexKey::signature` identifies an
 //! index by its columns and expressions. `shared.kept` has the rows and the indexes of the relation.

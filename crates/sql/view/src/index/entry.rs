@@ -1,7 +1,8 @@
 //! Encodes the entries of a secondary index of a table or view.
 //!
-//! A relation stores each row under a *storage key*, which several rows can share. One entry stands for the rows that
-//! have the same storage key and the same indexed values.
+//! A relation stores each row under a *storage key*, which is its encoded key, or the encoded row if it has no key.
+//! Several rows can share one, and `Rows` lists them with their counts. One entry stands for the rows that have the
+//! same storage key and the same indexed values.
 //!
 //! Its value has copies of these rows, which saves a second lookup. If the storage key has only one row, and that row
 //! is long or the relation is very large, the value has the storage key instead.

@@ -1,5 +1,6 @@
-//! Decides how many waiting steps a view takes one by one, before it combines them into one. Single steps keep the view
-//! readable at every LSN, but a view that is behind needs longer to catch up with them.
+//! A *step* is one atomic update of a materialized view, usually for one entry of the log. This file decides how many
+//! waiting steps a view takes one by one, before it combines them into one. Single steps keep the view readable at
+//! every LSN, but a view that is behind needs longer to catch up with them.
 //!
 //! A view with a median reads all its rows in each step, whether that step has one write or a thousand. If a step takes
 //! 100 ms and 300 writes wait, single steps need 30 s, and a combined step needs 100 ms. So the view estimates how long the

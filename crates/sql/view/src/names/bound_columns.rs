@@ -20,6 +20,7 @@ pub(super) fn captured_table(
 ) -> TableDefinition {
     let mut table = TableDefinition { topic: present.topic.clone(), format: present.format.clone(), ..bound.clone() };
     for column in &mut table.columns {
+        // This also finds a column that has replaced the dropped one with this id.
         let now = present.column_for(column.id);
         if let Some(now) = now.filter(|_| takes_type(&column.name)) {
             column.data_type = now.data_type.clone();

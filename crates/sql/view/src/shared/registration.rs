@@ -4,6 +4,9 @@
 //! It has what can change without a restart of the relation: its name, its *links* to its inputs and sinks, its
 //! *presence* (whether this member keeps it, receives it or gives it up), and what is known about erasures. It also
 //! passes data from an earlier *run*, which is the job that has maintained the same state with another plan.
+//!
+//! An *erasure* removes chosen records, usually those of one person, with all their copies. A view that has such rows
+//! is replaced by a new build.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -62,7 +65,8 @@ impl Registration {
         *self.presence.lock() = presence;
     }
 
-    /// Each part of a scan calls this, so that a move does not remove the state during the scan.
+    /// Each part of a scan calls this, so that a move of the view to another member does not remove the state during
+    /// the scan.
     pub fn note_scan(&self) {
         self.is_scanned.store(true, Ordering::Relaxed);
     }
@@ -81,7 +85,7 @@ impl Registration {
         self.earlier_run.lock().take()
     }
 
-    /// Keeps a frozen state of that run until this one knows whether it can use the stored state.
+    /// Keeps a read-only snapshot of that run until this one knows whether it can use the stored state.
     pub fn set_earlier_result(&self, frozen: Option<Published>) {
         *self.earlier_result.lock() = frozen.map(Box::new);
     }

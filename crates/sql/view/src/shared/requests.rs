@@ -2,8 +2,8 @@
 //! checkpoint, to build its rows again, or to end a step at a certain LSN. The runner looks at these requests in each
 //! turn.
 //!
-//! The last one matters when a relation is behind. It then combines many writes into one step, and cannot be read at
-//! the LSNs in between. A reader that needs one of those LSNs announces it here.
+//! The last one matters when a relation is behind. It then combines many writes into one *step*, which is one atomic
+//! update, and cannot be read at the LSNs in between. A reader that needs one of those LSNs announces it here.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

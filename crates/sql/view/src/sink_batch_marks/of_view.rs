@@ -1,8 +1,10 @@
-//! Collects the *marks* at which one running view must end a step.
+//! Collects the *marks* at which one running view must end a *step*, which is an atomic update that can combine the
+//! writes of many LSNs.
 //!
-//! A mark is an LSN at which an appending sink ends a batch. The sink's own view must stop there to know which rows
-//! belong to the batch, and it can do so only if the views that it reads stop there too. Each view therefore follows
-//! the marks of all appending sinks that depend on it. `live/pass.rs` refreshes them before it chooses its steps.
+//! A mark is an LSN at which a sink, which appends the rows of a query to another system, ends a batch. The sink's own
+//! view must stop there to know which rows belong to the batch, and it can do so only if the views that it reads stop
+//! there too. Each view therefore follows the marks of all appending sinks that depend on it. `live/pass.rs` refreshes
+//! them before it chooses its steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +27,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Reads the marks up to the last applied entry. Returns false if the definitions are changing, which can rename a
-    /// sink. The view must then wait until it has been connected to the new definitions.
+    /// Reads the marks up to the last applied entry. Returns false if the catalog (`definitions`) is changing, which
+    /// can rename a sink. The view must then wait until it has been connected to the new definitions.
     pub fn refresh(&mut self, view: &SharedView) -> bool {
         // The rows of a table with keys are never appended.
         if view.is_table {
@@ -83,7 +85,8 @@ impl Marks {
     }
 }
 
-/// A replacement has the sinks of the view that it will replace.
+/// The appending sinks that depend on `view`. A view that is being built to replace another has the sinks of that other
+/// one, whose name is its `future_name`.
 fn appending_sinks(view: &SharedView, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
     if definitions.sinks().all(|sink| outbox_of(sink, definitions).is_none()) {
         return Vec::new();

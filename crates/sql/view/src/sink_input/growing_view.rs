@@ -1,10 +1,11 @@
 //! Gives an appending sink its batches, if its query has state and only ever adds rows, such as counts of closed time
 //! windows.
 //!
-//! Such a sink has its own view, which keeps the undelivered rows in an *outbox* (`sink_outbox.rs`). The sink sets
-//! *marks* in the log, and a batch has the rows that were added between two marks. Through `GrowingView`, the sink asks
-//! whether a new batch is needed, gets a digest that identifies its rows, and reads them. The digest is checked for
-//! each read, so a repeated batch cannot silently have other rows.
+//! A *sink* sends rows to another system, its *target*. Such a sink has its own view, which keeps the undelivered rows
+//! in an *outbox* (`sink_outbox.rs`). The sink sets *marks*, which are LSNs, in the log, and a batch has the rows that
+//! were added between two marks. Through `GrowingView`, the sink asks whether a new batch is needed, gets a digest that
+//! identifies its rows, and reads them. The digest is checked for each read, so a repeated batch cannot silently have
+//! other rows.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -47,7 +48,8 @@ impl GrowingView {
         Ok(Self { view, whole_rows, views: views.clone(), inputs: shape.all_inputs.clone() })
     }
 
-    /// Returns whether the view knows which rows were added after `mark`. Fails until it has reached that LSN.
+    /// Returns whether the view knows which rows were added after `mark`. It does not if it has combined writes before
+    /// and after the mark into one update (*step*). Fails until it has reached that LSN.
     pub fn is_divided_at(&self, mark: Lsn) -> Result<bool, SnapshotError> {
         self.view.shared.with_outbox(mark, |outbox| outbox.is_divided_at(mark))
     }

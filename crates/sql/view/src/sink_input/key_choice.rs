@@ -1,4 +1,5 @@
-//! Chooses the columns by which a sink identifies a row in its target.
+//! Chooses the columns by which a sink identifies a row in its *target*, which is the system to which it sends the
+//! rows.
 //!
 //! The option `key` decides if it is given. Otherwise a sink of upserts takes the key of its query (`natural_key`),
 //! such as the columns of `GROUP BY`. Without one, the whole row is the key, except that a sink to a topic is refused.

@@ -1,8 +1,9 @@
 //! Encodes the key of each row of a sink as bytes, and decodes such keys again.
 //!
-//! A sink collects the keys that have changed, looks up their rows, and sets aside (*parks*) the keys that its target
-//! refuses. Bytes can be hashed, compared and stored for that, whatever types the columns have. For a deletion,
-//! `to_rows` turns a key back into a row that has NULL in all other columns.
+//! A *sink* sends the changes of a table or view to another system, its *target*. It collects the keys that have
+//! changed, looks up their rows, and sets aside (*parks*) the keys that its target refuses. Bytes can be hashed,
+//! compared and stored for that, whatever types the columns have. For a deletion, `to_rows` turns a key back into a row
+//! that has NULL in all other columns.
 
 use std::sync::Arc;
 
@@ -88,7 +89,8 @@ impl RowKeys {
         self.kind != KeyKind::Plain
     }
 
-    /// Whether a target can take two different keys for the same one, such as the numbers 1.0 and 1.00.
+    /// Whether a target can take two different keys for the same one, such as the numbers 1.0 and 1.00. `LargeBinary`
+    /// is the Arrow type of a `numeric` without a precision.
     pub fn can_differ_in_scale(&self) -> bool {
         let is_numeric = |column: &usize| *self.schema.field(*column).data_type() == DataType::LargeBinary;
         !self.counts_rows() && self.columns.iter().any(is_numeric)

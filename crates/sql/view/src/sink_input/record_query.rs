@@ -42,7 +42,8 @@ pub struct RecordQuery {
     open_chunks: BTreeMap<PartitionId, ChunkReader>,
     dataflow: Dataflow,
     schema: SchemaRef,
-    /// A query that ends the process is suspended, like that of a view.
+    /// A query that ends the process is suspended, like that of a view. The query runs under this account, which names
+    /// it as the work in progress.
     account: Account,
 }
 

@@ -1,8 +1,9 @@
 //! Finds the tables and materialized views whose stored rows a sink reads, and the sinks of such a relation.
 //!
-//! A sink can read the relation that it names, all tables of a schema or source, or its own view, which is created with
-//! the sink if its query needs state. If the sink appends, its own view keeps only the undelivered rows, and is called
-//! its *outbox*. The answers depend only on the definitions.
+//! A *sink* sends rows to another system. It can read the relation that it names, all tables of a schema or source, or
+//! its own view, which is created with the sink if its query needs state. If the sink appends, its own view keeps only
+//! the undelivered rows, and is called its *outbox*. The answers depend only on the catalog (`definitions`). A *stored
+//! table* is one with a key, whose current rows are kept on disk.
 
 use std::sync::Arc;
 
@@ -40,7 +41,8 @@ pub(crate) fn view_of(sink: &SinkDefinition, definitions: &SqlCatalog) -> Option
     [sink.view_name()].into_iter().chain(named).find(is_stored)
 }
 
-/// The name of the state of a materialized view or a stored table. `None` if the state is not in the log yet.
+/// The name of the *state* of a materialized view or a stored table, which is the directory with the data of one
+/// version of it. `None` if the state is not in the log yet.
 pub(crate) fn state_of(relation: &CatalogItem) -> Option<String> {
     let binding = if relation.is_stored_table() { Binding::of_table(relation) } else { Binding::of(relation) };
     binding.origin.map(|origin| origin.state)

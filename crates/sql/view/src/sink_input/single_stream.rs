@@ -1,7 +1,8 @@
 //! Finds out whether each row of a sink of events is computed only from the stream that the row names as its cause.
 //!
-//! An erasure of a stream removes the derived events that name it in their column `cause`. That removes all its data only if
-//! no other event was computed from the stream. A query with state usually gives no such guarantee, but a fold with
+//! Such a sink appends the rows of a query as new events. An *erasure* of a stream, which deletes a person's data,
+//! removes the derived events that name it in their column `cause`. That removes all its data only if no other event
+//! was computed from the stream. A query with state usually gives no such guarantee, but a fold with
 //! `OVER (PARTITION BY stream ORDER BY version)` does, because it never combines the events of two streams.
 //!
 //! The check follows the column `cause` from the result down to `events('topic')`. It answers no for every operator that it

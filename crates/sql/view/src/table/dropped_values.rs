@@ -3,8 +3,9 @@
 //! `DROP COLUMN` does not write the rows again, so that it is fast. Their bytes still have the values, which every read
 //! omits. This pass then rewrites the rows, the entries of the indexes and the stored changes in the background.
 //!
-//! It runs between the steps of the table, and changes only what is committed. Each part is valid for any checkpoint,
-//! because reads return the same rows before and after it. Rows that are written meanwhile do not have the values.
+//! It runs between the updates (*steps*) of the table, and changes only what is committed. Each part is valid for any
+//! checkpoint, because reads return the same rows before and after it. Rows that are written meanwhile do not have the
+//! values.
 
 use bytes::Bytes;
 use daybook_kv::{Tables, TablesBatch};
@@ -35,8 +36,8 @@ pub(crate) struct DroppedValues {
 impl DroppedValues {
     /// Does one part from the key `cursor` on, and advances that. Returns `None` when no dropped value remains.
     ///
-    /// The cursor is not stored, because an erasure would have to find the key there. After a restart, the pass reads the
-    /// earlier entries of one table again.
+    /// The cursor is not stored, because it is the key of a row, and the erasure of a person's data would have to find
+    /// it there. After a restart, the pass reads the earlier entries of one table again.
     pub fn remove_part(self, tables: &Tables, codec: &RowCodec, cursor: &mut Bytes) -> Result<Option<Self>, RunError> {
         let Some(&name) = TABLES.get(self.table) else { return Ok(None) };
         let table = tables.table(name).map_err(state_failed)?;

@@ -43,7 +43,8 @@ impl TableHandle {
         self.wait(lsn, |shared| shared.readable(shared.current().as_deref(), lsn).map(drop)).await
     }
 
-    /// Like [`Self::reach`], for a caller that only scans or looks up the rows at `lsn`. It does not wait for a later step.
+    /// Like [`Self::reach`], for a caller that only scans or looks up the rows at `lsn`. It does not wait for a later
+    /// update that is in progress.
     pub async fn reach_rows(&self, lsn: Lsn) -> Result<(), SnapshotError> {
         self.wait(lsn, |shared| shared.read_at(lsn).map(drop)).await
     }
@@ -81,7 +82,8 @@ impl TableHandle {
         self.rows.shared.is_reopening()
     }
 
-    /// Announces a later call of [`Self::reach`], so that the table does not skip `lsn` if it is behind.
+    /// Announces a later call of [`Self::reach`], so that the table does not skip `lsn`. A table that is behind applies
+    /// many LSNs at once, and cannot be read at those in between.
     pub fn stop_at(&self, lsn: Lsn) {
         self.rows.shared.stop_at(lsn);
     }

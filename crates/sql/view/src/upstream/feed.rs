@@ -1,9 +1,10 @@
-//! Reads the input that one step of a view gets from one table or other view (its *upstream*).
+//! Reads the input that one *step* (an atomic update) of a view gets from one table or other view (its *upstream*).
 //!
 //! A `Feed` is usually a list of the upstream's changes, each in one or more *pieces*. If those changes do not continue
 //! what the view has consumed, it is a snapshot instead, and the view gets the difference to the consumed rows.
 //! `upstream.rs` chooses between the two. `Reading::run` then passes the rows to the step in batches, with a cursor
-//! from which a restart can continue.
+//! from which a restart can continue. The `Cursor` has an LSN, and how many of its pieces are consumed, with 0 for all.
+//! A `ZBatch` has rows with *weights*: +1 inserts a row, and -1 removes it.
 
 use std::sync::Arc;
 

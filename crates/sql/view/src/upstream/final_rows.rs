@@ -1,7 +1,11 @@
 //! Checks that an input view does not change rows that it has declared *final*, such as those of a closed time window.
 //!
-//! A reader relies on that, and deletes its own state for those rows. They can still change if the input is built again
-//! from other records, for example after a restore. The reader cannot apply such a change, so it is built again too.
+//! A view that reads it relies on that, and deletes its own state for those rows. They can still change if the input is
+//! built again from other records, for example after a restore. The reader cannot apply such a change, so it is built
+//! again too.
+//!
+//! The `finality` of an input makes two kinds of promises: that it never removes a row (a negative weight), and that no
+//! row changes whose time is before a *watermark*, up to which all records are assumed to have arrived.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +53,8 @@ impl Upstreams {
 
         let reason =
             format!("view \"{}\" was replaced or built again, and has changed final rows", upstream.input.name);
+        // Only a view that also reads a topic has `consumed`. Building it again needs the old records, which `Rebuild`
+        // checks. Any other view loses nothing.
         Err(if upstream.consumed.is_some() { RunError::Rebuild(reason) } else { RunError::Reload(reason) })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The plan was made when the dependent was created. Since then, the columns of its input can have been moved, renamed
 //! or given another type. They are found by their ids in a table, and by their names in a view. A value that does not
-//! fit the planned type stalls the dependent, so that it never computes with a wrong value.
+//! fit the planned type stops the dependent with an error, so that it never computes with a wrong value.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::run_error::{RunError, broken_invariant};
 use crate::shared::SharedView;
 use crate::view_input::ViewInput;
 
-/// Turns the rows of one run of a relation into those that a plan reads.
+/// Turns the rows of a relation, with the columns that it has now, into those that a plan reads.
 pub(super) struct Projection {
     /// For each column of `read`, its index in the relation.
     pub positions: Vec<usize>,

@@ -1,7 +1,7 @@
 //! Connects the column cache, which keeps columnar copies of relations for fast scans, to the set of views.
 //!
-//! The cache knows nothing about definitions. At the start, it gets a function that says whether a relation and its
-//! topics still exist on this member, and it deletes the files of all others.
+//! The cache knows nothing about the catalog of tables and views (`definitions`). At the start, it gets a function that
+//! says whether a relation and its topics still exist on this member, and it deletes the files of all others.
 
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ impl Views {
 }
 
 impl Inner {
+    /// Tells the cache which files to keep. `elsewhere` has the relations that only other members of the cluster store.
     /// Blocks.
     pub(super) fn start_column_cache(&self) {
         let cache = &self.options.column_cache;

@@ -14,7 +14,8 @@ use crate::handover::HANDOVERS;
 use crate::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir, state_name};
 
 impl Views {
-    /// All tables and views, by the names of their directories. It includes replacements and the views that they have replaced.
+    /// All tables and views, by the names of their directories. It includes the new versions of views that are still
+    /// being built, and the old versions that were replaced.
     pub fn by_directory(&self) -> BTreeMap<String, ViewHandle> {
         let set = self.inner.running.lock();
         let all = set.replaced.iter().map(|(_, running)| running).chain(set.views.values());

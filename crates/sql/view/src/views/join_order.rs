@@ -16,7 +16,7 @@ use crate::compiled::Compiled;
 use crate::names::Input;
 
 impl Views {
-    /// Gives a query that was just bound over `definitions` its order of joins.
+    /// Gives a query that was just planned over the catalog `definitions` its order of joins.
     pub(super) fn with_ordered_joins(
         &self,
         mut compiled: Compiled,

@@ -3,6 +3,9 @@
 //! A *chunk* is a file of the cache with the decoded rows of a range of offsets. It is used only for the first read of
 //! a partition, and only where it gives the same rows as the records would. `live/advance.rs` reads the remaining
 //! offsets from the log.
+//!
+//! `NewRecords` names the part of a partition that the view has yet to read. `StepBuffer` collects the input of one
+//! *step*, which is one atomic update of the view.
 
 use std::ops::Range;
 

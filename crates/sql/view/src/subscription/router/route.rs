@@ -1,9 +1,9 @@
 //! Registers the keys of one subscription with the *router* of its table or view, and runs the router's task.
 //!
 //! That task reads each change of the relation once. It copies the rows with a registered key into the *inbox* of their
-//! subscription, and wakes it. The first `Route` starts the task, and it ends with the last one. If a row fails or the
-//! relation has a problem, the task closes the inboxes concerned. Their subscriptions then read the relation's changes
-//! themselves, and find the error.
+//! subscription, and wakes it. The first `Route` starts the task, and it ends with the last one. If the query of the
+//! view fails for a row, or the relation has a problem, the task closes the inboxes concerned. Their subscriptions then
+//! read the relation's changes themselves, and find the error.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -106,6 +106,8 @@ async fn route_changes(mut reader: Subscription) {
     loop {
         let latest = *published.borrow_and_update();
         let from = reader.at;
+        // `take` moves the next changes to `reader.taken`, and advances `reader.at`. `Taken::Part` means that more are
+        // waiting.
         let taken = reader.take().ok();
         let failures = view.failure_periods(from..=reader.at, true, None);
         let affected = Vec::from_iter(failures.into_iter().map(|period| period.rows));

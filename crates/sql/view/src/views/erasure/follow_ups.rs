@@ -1,9 +1,10 @@
-//! The *follow-ups* of an erasure: further erasures with which a sink or the changelog topic of a view (an *output*)
-//! finishes its part.
+//! An *erasure* removes chosen records, usually those of one person, with all their copies. Its *follow-ups* are
+//! further erasures with which a sink or the changelog topic of a view (an *output*) finishes its part.
 //!
 //! An output that writes to a topic has put copies of the erased rows there. When its input no longer has the erased
 //! data, it writes all current rows again, and proposes a follow-up that removes the earlier values of that topic. Any
-//! other output proposes a follow-up without a rule.
+//! other output proposes a follow-up that removes nothing: it has no *rule*, which is the part of an erasure that
+//! selects records.
 //!
 //! The id of a follow-up is derived from the original erasure (its *parent*) and the output. Its presence in the log
 //! therefore records that the output has handled the parent, and proposing it twice is harmless.
