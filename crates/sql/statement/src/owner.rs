@@ -6,7 +6,7 @@ use daybook_command::DefinitionKind;
 use daybook_query::{CreateFunction, RoleName, SqlError};
 use daybook_text::{QualifiedName, TokenCursor};
 
-/// The words after ALTER, each with its tag and its kind.
+/// The words after ALTER, each with the command tag that the client receives, and the kind of object that they name.
 const KINDS: [(&[&str], &str, DefinitionKind); 10] = [
     (&["TABLE"], "ALTER TABLE", DefinitionKind::Table),
     (&["VIEW"], "ALTER VIEW", DefinitionKind::View),

@@ -1,7 +1,7 @@
 //! Parses `APPLY PROJECT name [DRY RUN] [WITHOUT CONNECTORS] AS $$ statements $$`.
 //!
 //! A *project* is a folder of `CREATE` statements. `daybook apply` sends all of them in this one statement, and the
-//! server makes its definitions equal to them.
+//! server creates, changes and drops the SQL objects (*definitions*) of the project until they match these statements.
 
 use daybook_connector_statements::source::SourceKind;
 use daybook_query::SqlError;
@@ -17,7 +17,7 @@ pub struct Project {
     pub name: String,
     /// Whether it only lists the changes.
     pub is_dry_run: bool,
-    /// False if connections, sources, captured tables and sinks are omitted, as in a test.
+    /// False if connections, sources, the tables that sources copy, and sinks are omitted, as in a test.
     pub has_connectors: bool,
     /// Their offsets refer to the text of the whole statement.
     pub statements: Vec<Statement>,

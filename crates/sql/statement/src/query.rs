@@ -32,7 +32,7 @@ impl QueryStatement {
         Self { query: Box::new(query), text: String::new(), as_of: None }
     }
 
-    /// The query of a definition.
+    /// The query that is stored with an object such as a view.
     pub fn stored(select: &StoredQuery) -> Result<Self, SqlError> {
         Ok(Self { text: select.text().to_owned(), ..Self::of(select.tree()?) })
     }
@@ -58,12 +58,13 @@ pub(super) fn parameter_index(name: &str) -> Option<usize> {
     usize::from(name.strip_prefix('$')?.parse::<u16>().ok()?).checked_sub(1)
 }
 
-/// A decimal may have more digits than the parameter was described with; the plan is then made for its own type.
+/// The types with which a query is planned for these values. A decimal may have more digits than the parameter was
+/// described with; the plan is then made for its own type.
 pub fn types_of(parameters: &[ScalarValue]) -> Vec<Option<DataType>> {
     parameters.iter().map(|value| Some(value.data_type()).filter(|kind| !kind.is_null())).collect()
 }
 
-/// Assigns the required type to a parameter that is the entire AS OF value.
+/// If the value after AS OF is a parameter, as in `AS OF LSN $1`, this adds its type to `given`, unless that has one.
 pub fn give_position(as_of: Option<&AsOf>, given: &mut Vec<Option<DataType>>) {
     let Some(as_of) = as_of else { return };
     let Some(number) = as_of.expression().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {

@@ -1,6 +1,6 @@
-//! Parses `ALTER … RENAME TO` and `ALTER … SET SCHEMA` for functions, schemas, sinks and sources. A move to another
-//! schema is a rename too, because the schema is a part of the stored name. Tables and views have these forms in
-//! `alter.rs`.
+//! Parses `ALTER … RENAME TO` for functions, schemas, sinks and sources, and `ALTER … SET SCHEMA` for functions. A move
+//! to another schema is a rename too, because the schema is a part of the stored name. Tables and views have these
+//! forms in `alter.rs`.
 
 use daybook_command::DefinitionKind;
 use daybook_query::{CreateFunction, SqlError};
@@ -14,7 +14,9 @@ const KINDS: [(&str, &str, DefinitionKind); 5] = [
     ("SOURCE", "ALTER SOURCE", DefinitionKind::Source),
 ];
 
-/// Both names are those of definitions. Those of a function depend on the search path until they are resolved.
+/// All kinds of objects share one map of names in the catalog, so the name of a function ends with `()`, and that of a
+/// schema with a period. Both names here have that suffix. Those of a function depend on the search path until they are
+/// resolved.
 #[derive(Clone, Debug)]
 pub struct Rename {
     pub tag: &'static str,

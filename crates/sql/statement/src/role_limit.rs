@@ -2,8 +2,8 @@
 //! as memory or the time of a statement. Values have units, as in `'30s'`. The same form is printed for dumps and
 //! catalogs.
 //!
-//! `Limit::NONE` means unlimited. `Limit::EndUser` is a switch and not an amount. It is stored as 0 for `on`, and as
-//! `NONE` for `off`.
+//! `Limit::NONE` means unlimited. `Limit::EndUser` is a switch and not an amount: it says whether the default limits
+//! for *end users* apply, who are the customers of an application. It is stored as 0 for `on`, and as `NONE` for `off`.
 
 use daybook_auth::Limit;
 use daybook_query::SqlError;

@@ -86,6 +86,7 @@ fn set(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     if !local {
         words.accept(&["SESSION"]);
     }
+    // A name with a period, as in `SET role.x = 1`, is a setting of the application, and not `SET ROLE`.
     let is_of_application = words.remaining().get(1).is_some_and(|word| word.token == Token::Period);
     if !is_of_application && words.accept(&["ROLE"]) {
         let _ = words.accept(&["TO"]) || words.accept_token(&Token::Eq);

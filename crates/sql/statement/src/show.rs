@@ -1,4 +1,4 @@
-//! Parses the forms of `SHOW` that list or print definitions, such as `SHOW TABLES`, `SHOW CREATE VIEW` and
+//! Parses the forms of `SHOW` that list or print SQL objects, such as `SHOW TABLES`, `SHOW CREATE VIEW` and
 //! `SHOW DUMP`, and `DESCRIBE`. Some of them are short for a query of a system table. `SHOW` for a setting is in
 //! `setting.rs`.
 
@@ -34,7 +34,7 @@ pub enum Show {
     Dump {
         with_secrets: bool,
     },
-    /// `SHOW DUMP AS PROJECT`.
+    /// `SHOW DUMP AS PROJECT`. A *project* is a set of `CREATE` statements that `daybook apply` deploys.
     Project,
     SourcePosition {
         source: String,

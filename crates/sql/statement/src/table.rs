@@ -23,7 +23,8 @@ const LIKE_OPTIONS: [&str; 10] = [
     "STORAGE",
 ];
 
-/// A table that does not follow a source.
+/// A `CREATE TABLE` without `FROM SOURCE`. That form, for a table that is copied from another database, is in
+/// `source.rs`.
 #[derive(Clone, Debug)]
 pub struct NewTable {
     pub name: String,

@@ -1,5 +1,5 @@
-//! Parses the statements that create and change Kafka topics in SQL. They exist so that a dump or a project can contain
-//! the topics that its tables read.
+//! Parses the statements that create and change Kafka topics in SQL. They exist so that a dump, or a folder of SQL
+//! files that `daybook apply` deploys, can contain the topics that its tables read.
 //!
 //! ```text
 //! CREATE TOPIC [IF NOT EXISTS] name [WITH (partitions = n, config = value, …)]

@@ -3,10 +3,10 @@
 //! A table either has one fixed format, or uses the schema registry. In the second case, each record begins with the id
 //! of its schema, and [`Reader`] loads and caches that schema.
 //!
-//! All members must get the same rows, whenever they read a record. So a schema counts only if it was registered in the
-//! table's subject before the record was written, before the table was created, or no later than the table's own
-//! schema. Any other record is invalid. `REFRESH SCHEMA` gives the table a later schema, and so repairs the records
-//! that came before their schemas.
+//! All servers of a cluster must get the same rows, whenever they read a record. So a schema counts only if it was
+//! registered in the table's subject before the record was written, before the table was created, or no later than the
+//! table's own schema. Any other record is invalid. `REFRESH SCHEMA` gives the table a later schema, and so repairs the
+//! records that came before their schemas.
 //!
 //! A schema of another subject is never used. The author of the table needs the right to read only its own subject, and
 //! the rows would reveal the fields of the other schema.
@@ -34,6 +34,7 @@ pub(crate) enum Reader {
     Registry(Box<Writers>),
 }
 
+/// The schemas with which producers have written the records, as far as they are loaded.
 #[derive(Debug)]
 pub(crate) struct Writers {
     shard: ShardClient,
@@ -41,6 +42,7 @@ pub(crate) struct Writers {
     subject: String,
     /// The schemas up to this LSN count for all records. 0 if the table is not in the log yet.
     accepted_up_to: Lsn,
+    /// The table's own schema. As in Avro, it is the *reader's* schema, to which each *writer's* schema is converted.
     reader: Option<Codec>,
     known: BTreeMap<SchemaId, WriterCodec>,
 }
@@ -125,6 +127,7 @@ impl Writers {
             format!("{schema} was not registered in the subject \"{subject}\" when the record was written")
         };
         let writer = self.known.get_mut(&id).ok_or_else(unknown)?;
+        // A record below the end that its partition had at the registration is older than its schema.
         if let Some(lsn) = writer.registered
             && offset < *writer.first.entry(partition).or_insert_with(|| self.shard.end_at_registration(partition, lsn))
         {

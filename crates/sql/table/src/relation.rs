@@ -48,6 +48,8 @@ impl Relation {
         Self::Events { topic: topic.map(str::to_owned), schema: events::schema() }
     }
 
+    /// A table can be read in two other ways, which have other rows: `is_late_rows` has those that it omits because
+    /// they are older than its watermark, and `versions` has one row for each change.
     pub fn id(&self) -> RelationId {
         RelationId(match self {
             Self::Table { definition, .. } if definition.is_late_rows => format!("late {}", definition.name).into(),

@@ -1,9 +1,9 @@
 //! Refuses a new column that would always be NULL, because the table's schema knows its field under another name.
 //!
-//! A table that uses the schema registry converts each record to one schema, that of its definition. Suppose that a
-//! field is called `mail` in that schema, and `email` in another version of the subject. The conversion gives the field
-//! the name `mail` in all records, so a column `email` would never find a value. The error tells the user which name to
-//! use.
+//! A table that uses the schema registry converts each record to one schema, which its `CREATE TABLE` statement fixes.
+//! Suppose that a field is called `mail` in that schema, and `email` in another version of the subject. The conversion
+//! gives the field the name `mail` in all records, so a column `email` would never find a value. The error tells the
+//! user which name to use.
 
 use daybook_format::json::eq_ignore_case;
 use daybook_format::{Codec, Format, JsonPath, PathStep, Shape};
@@ -39,6 +39,7 @@ pub fn refuse_renamed_fields(table: &TableDefinition, columns: &[Column], shard:
             // A version can have another format.
             let Ok(mut writer) = codec_of(&schema_of(version.id, shard)?, format, None) else { continue };
             let written = row_of(&writer, is_change_event);
+            // This gives the fields of that version the names that they have in the table's schema (`reader`).
             writer.resolve(&reader);
             let resolved = row_of(&writer, is_change_event);
 

@@ -12,8 +12,8 @@ use daybook_types::{Offset, PartitionId};
 
 use crate::decode::{Decoded, Rejected};
 
-/// Counts the records that scans read and omit. All scans of one relation at one cut share it, and a record that is
-/// scanned repeatedly counts once.
+/// Counts the records that scans read and omit. All scans of one relation at one position of the log share it, and a
+/// record that is scanned repeatedly counts once.
 #[derive(Debug, Default)]
 pub struct ScanReport(Mutex<Counts>);
 

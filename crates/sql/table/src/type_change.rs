@@ -3,6 +3,9 @@
 //! After `ALTER COLUMN … TYPE`, the table reads its old records with the new type. That can differ from a cast of the old
 //! values. For example, a producer has written `1.004`, which a `numeric(5,2)` reads as 1.00. A cast to `numeric(6,3)`
 //! gives 1.000, but the table would read 1.004. So unless the types exclude a difference, the caller must compare the rows.
+//!
+//! The `modifier` of a column is the length of a `varchar` or the decimal places of a time, and `is_padded` means
+//! `char(n)`. A table without `own_topic` reads an existing topic, which producers write.
 
 use datafusion::arrow::datatypes::DataType;
 use daybook_format::Shape;

@@ -9,9 +9,9 @@
 //! the unfit rows `id = 1 AND name = 'Ann'`. A query fails if it reads that column, unless its conditions reject these
 //! values.
 //!
-//! Descriptions are stored, and a migration can move a column or change its type. So a stored description does not have the
-//! index of a column, but a *tag* that is made of its id and its type. A value with an unknown tag is forgotten, which only
-//! makes the description cover more rows.
+//! Such a description is an `AffectedRows`. Descriptions are stored, and a migration can move a column or change its
+//! type. So a stored description does not have the index of a column, but a *tag* that is made of its id and its type.
+//! A value with an unknown tag is forgotten, which only makes the description cover more rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

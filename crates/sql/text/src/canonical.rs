@@ -1,8 +1,8 @@
 //! Prints a statement for a dump in a form that psql splits into the same tokens as Daybook does.
 //!
-//! A definition is stored as its user wrote it, and an administrator runs the dump with psql. Outside of strings, psql runs
-//! `\! …` in a shell, and replaces `:name` with a variable. So it must agree with us on where each token ends, also in text
-//! such as `1e'\''` or `a[1:USER]`.
+//! A `CREATE` statement is stored as its user wrote it, and an administrator runs the dump with psql. Outside of
+//! strings, psql runs `\! …` in a shell, and replaces `:name` with a variable. So it must agree with us on where each
+//! token ends, also in text such as `1e'\''` or `a[1:USER]`.
 //!
 //! [`tokenize`] refuses the tokens that psql reads differently. This file prints the others by these rules:
 //!

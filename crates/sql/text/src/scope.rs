@@ -5,8 +5,9 @@
 //! `purchases`. The scope then has `sales` as the schema of `orders`, and `sales.purchases` as the new name of
 //! `sales.orders`. The text stays the same.
 //!
-//! Without an entry, a name means what it says, and a name without a schema is in `public`. This file also prints a
-//! query with the current names, for `SHOW CREATE` and dumps.
+//! A *stored name* is the one in the catalog: `sales.orders`, or just `orders` in the schema `public`. Without an
+//! entry, a name means what it says, and a name without a schema is in `public`. This file also prints a query with the
+//! current names, for `SHOW CREATE` and dumps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! Splits SQL text into tokens with their byte offsets, for the parsers of statements. It uses the tokenizer of the
-//! library sqlparser, but refuses the tokens that PostgreSQL would read differently. Definitions end up in dumps that
-//! an administrator runs with psql, so such a difference could hide a command in a string.
+//! library sqlparser, but refuses the tokens that PostgreSQL would read differently. Users' `CREATE` statements end up
+//! in dumps that an administrator runs with psql, so such a difference could hide a command in a string.
 
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, TokenizerError};

@@ -1,6 +1,8 @@
 //! Writes an Arrow list as a PostgreSQL array, for the rows that a client receives. The text form is `{1,NULL,"a b"}`.
 //! The binary form has the dimensions, followed by all elements. `text.rs` and `binary.rs` call this for a cell that is
 //! an array.
+//!
+//! `Cells` is an Arrow column that is downcast to its PostgreSQL type, and a *cell* is one of its values.
 
 use arrow::array::{Array, ListArray};
 use bytes::{BufMut, BytesMut};

@@ -1,6 +1,6 @@
-//! Ranges, `hstore`, network addresses and vectors. A source can capture columns of these PostgreSQL types, and Daybook
-//! stores them as the text that PostgreSQL prints. This module reads that text, so that queries can compare the values
-//! and compute with them.
+//! Ranges, `hstore`, network addresses and vectors. A *source* copies (*captures*) the tables of another database.
+//! These can have columns of such PostgreSQL types, and Daybook stores them as the text that PostgreSQL prints. This
+//! module reads that text, so that queries can compare the values and compute with them.
 //!
 //! A query can spell a value in many ways. For example, `[1,3]` and `(0,4)` are the same `int4range`, which PostgreSQL
 //! prints as `[1,4)`. Every constant gets that printed form first, so that most types can test equality on the bytes.

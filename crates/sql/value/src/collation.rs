@@ -77,7 +77,9 @@ impl Collation {
         COLLATIONS[self.0].name
     }
 
-    /// The collation for comparing a text in `self` with a text in `other`. `None` if MySQL and MariaDB refuse that.
+    /// The collation for comparing a text in `self` with a text in `other`. The binary one wins against all others, and
+    /// `latin1` loses. This relies on their being the first and the last in `COLLATIONS`. `None` if MySQL and MariaDB
+    /// refuse that.
     pub fn with(self, other: Self) -> Option<Self> {
         let is_latin1 = |collation: Self| collation.name().starts_with("latin1");
         let first = Self(self.0.min(other.0));

@@ -66,6 +66,8 @@ fn is_text(data_type: &DataType) -> bool {
     }
 }
 
+/// The type of a column without such metadata. `LargeBinary` is no `bytea`: it has our encoding of a `numeric` without
+/// a precision.
 fn type_of_data_type(data_type: &DataType) -> Type {
     match data_type {
         DataType::Boolean => Type::BOOL,

@@ -3,6 +3,8 @@
 //!
 //! JSON has no notation for times or for NaN, and [`JsonStyle`] chooses between two: that of PostgreSQL's `to_json`,
 //! and that of changelog topics.
+//!
+//! `Cells` is an Arrow column that is downcast to its PostgreSQL type, and a *cell* is one of its values.
 
 mod changelog;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use parquet::errors::ParquetError;
 
-/// Why a chunk cannot be written or read.
+/// Why a *chunk*, which is one file of the cache, cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
     #[error("the column cache or its disk is full")]
@@ -14,7 +14,7 @@ pub enum CacheError {
     Deleted,
     #[error("the file of a chunk is damaged")]
     Damaged,
-    /// The owner of the set could not read the rows. See [`Self::of_source`].
+    /// The original rows, of which the chunk is a copy, could not be read. See [`Self::of_source`].
     #[error("{0}")]
     Source(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]

@@ -39,7 +39,8 @@ pub(crate) struct Footer {
     pages: Arc<[Page]>,
 }
 
-/// A page of values or a dictionary.
+/// A page of values or a dictionary. An `Extent` is a range of the file with its checksum, which `Extent::read`
+/// verifies.
 #[derive(Codec)]
 pub(crate) struct Page {
     bytes: Extent,

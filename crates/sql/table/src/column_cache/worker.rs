@@ -1,9 +1,9 @@
 //! The one background thread that writes the files (*chunks*) of the column cache.
 //!
-//! Each relation can have one job, which is a closure from `ChunkSet::request`. A call of the closure writes about one
-//! chunk, and returns a [`WorkStatus`] that says when to call it again. So all relations take turns. Every two seconds,
-//! the thread also deletes the chunks of dropped relations, and checks the free space of the disk. It sleeps while the
-//! cache has no files and no jobs.
+//! Each relation can have one job, which is a closure from `ChunkSet::request`. A `ChunkSet` has the chunks of one
+//! relation. A call of the closure writes about one chunk, and returns a [`WorkStatus`] that says when to call it
+//! again. So all relations take turns. Every two seconds, the thread also deletes the chunks of dropped relations, and
+//! checks the free space of the disk. It sleeps while the cache has no files and no jobs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ pub enum WorkStatus {
     More,
     /// Like `More`, with only a short pause on a busy machine.
     Urgent,
-    /// Call again after this time. With `is_immediate` it means `Done`.
+    /// Call again after this time. With `CacheOptions::is_immediate`, which is for tests, it means `Done`.
     After(Duration),
     Done,
 }
@@ -126,6 +126,7 @@ impl Worker {
         let Some(mut job) = self.take_due() else { return false };
         let pacing = pacing.get_or_insert_with(Pacing::begin);
 
+        // A set accepts no work after it was deleted, and for some time after a failure.
         let call = || if job.set.accepts_work() { (job.work)(&job.set) } else { Ok(WorkStatus::Done) };
         let pause = match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Ok(WorkStatus::More)) => Some(Duration::ZERO),

@@ -1,11 +1,11 @@
 //! Omits from the rows of `events()` the events that are *hidden*: their stream was deleted, or a limit such as
-//! `$maxCount` or `$maxAge` excludes them. Their records stay in the topic until a scavenge removes them.
+//! `$maxCount` or `$maxAge` excludes them. Their records stay in the topic until a job (the *scavenge*) removes them.
 //!
 //! A reader has a `HidingCut` for each topic, which fixes the moment as of which deletions and limits count. For each
-//! batch of rows, it asks the shard which events of these streams were visible then.
+//! batch of rows, it asks the node (`ShardClient`) which events of these streams were visible then.
 //!
-//! The column cache has all events, because each deletion would otherwise make its files outdated. So cached rows are
-//! filtered here too.
+//! The column cache, which keeps decoded rows in files, has all events, because each deletion would otherwise make its
+//! files outdated. So cached rows are filtered here too.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

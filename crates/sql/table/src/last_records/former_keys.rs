@@ -6,6 +6,9 @@
 //!
 //! The *history* is the earlier rows that a table retains for `AS OF` and for its readers. Changes of this list stay in
 //! memory until the next *checkpoint*, which writes the whole state of the table to disk as of one LSN.
+//!
+//! An *erasure* removes chosen records, usually those of one person, with all their copies. It must find the rows of
+//! these records in the history too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,13 @@
-//! Counts the records of a table with a key that did not give a valid row. A query of the table shows these counts in a
-//! notice, with the first such record and its reason. They are stored with each checkpoint of the table.
+//! Counts the records that did not give a valid row, for a table that keeps the last row of each key. A query of the
+//! table shows these counts in a notice, with the first such record and its reason. They are stored with each
+//! checkpoint of the table.
 //!
 //! An invalid record with a key counts until a valid record, a deletion or a truncation replaces it. An invalid record
 //! without a key can never be replaced, so it counts for as long as the log has it.
+//!
+//! A *truncation* is a record that removes all earlier rows. An *erasure* removes chosen records, usually those of one
+//! person, with all their copies. This file also lists the *misplaced* records, which give a valid row but have the
+//! wrong key.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,9 @@
 //! rows are called the *result*, and a row that is stored only there is *shared*. The table needs the row of a key to
 //! retract it after an update, and to restore its record.
 //!
-//! The owner of a stored table applies the changes of the rows to its result, and commits that together with the last
-//! records. So the row of a key is either in the committed result, or it has changed since, and is still in memory here.
+//! A *stored table* keeps on disk its current rows, and the last record of each key. The job that maintains it applies
+//! the changes of the rows to its result, and commits that together with the last records. So the row of a key is
+//! either in the committed result, or it has changed since, and is still in memory here.
 //!
 //! The result has a row under its primary key, which usually equals the decoded key of its record. But a producer can
 //! write the row `id = 1` under the key `2`. The result can then have two rows under one key, and nothing says which
@@ -29,7 +30,8 @@ pub(super) struct SharedRows {
     /// The primary keys of the stray rows that were added since then.
     contested: HashSet<Box<[u8]>>,
     bytes: usize,
-    /// Whether all of these are in a batch. Lookups need them until that is committed, which precedes the next change.
+    /// Whether a commit of all these changes has begun. Lookups need them until it has finished. That is certain at the
+    /// next change, which therefore frees them.
     is_committing: bool,
 }
 

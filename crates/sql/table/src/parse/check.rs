@@ -12,7 +12,7 @@ use crate::definition::{Column, ColumnOrigin, Envelope, Format, TableDefinition}
 use crate::reader::payload_of;
 use crate::table::MissingValue;
 
-/// The log stores this many counters for a definition.
+/// Each identity column needs a counter, and the log stores at most this many for one table.
 const IDENTITY_COLUMNS_MAX: usize = 64;
 
 /// The *envelope* of a table is the rule by which a record changes its rows, such as `APPEND` or `UPSERT`.

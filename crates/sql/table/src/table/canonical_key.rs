@@ -4,7 +4,8 @@
 //! primary key, `identity.rs` therefore uses its [`canonical`] form: `{ "b": 1.0, "a": "\u0078", "c": null }` becomes
 //! `{"a":"x","b":1}`. Null fields are omitted, because a new version of a schema often adds an optional field.
 //!
-//! An erasure uses [`compare_values`] to decide whether the key of a record is one that the user has named.
+//! An *erasure*, which removes all records of some keys, usually those of one person, uses [`compare_values`] to decide
+//! whether the key of a record is one that the user has named.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -30,6 +30,8 @@ impl Rejected {
 }
 
 impl TableDecoder {
+    /// Adds the removal of the row in `record` to `output`. `build` decodes that row into the output's columns, and
+    /// returns what is invalid in it. `output.keep` says for each built row whether it becomes a row of the table.
     pub(super) fn take_removal(
         &mut self,
         record: &Record,

@@ -19,7 +19,8 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// For a key whose last records are `current`, which determines its row, and `superseded`.
+    /// The destination of an existing key. A `KeyVersion` is its last record in one partition, and has no `record` if
+    /// that is a tombstone. `current` determines the row, and `superseded` are those of the other partitions.
     pub(crate) fn after(current: &KeyVersion, superseded: &[KeyVersion], now: TimestampMs) -> Self {
         // An earlier tombstone loses anyway, and the key can leave that partition.
         let others = superseded.iter().filter(|version| version.record.is_some() || version.time > now);

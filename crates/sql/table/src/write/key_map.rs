@@ -34,7 +34,8 @@ impl KeyHash {
         Self([hash as u64, (hash >> 64) as u64])
     }
 
-    /// The hash that apply compares. It must be the same in all releases.
+    /// The hash that a commit writes to the log. When that entry is applied, it is compared with those of concurrent
+    /// commits to find conflicts. It must be the same in all releases.
     pub(crate) fn short(self) -> u32 {
         self.0[0] as u32
     }

@@ -1,5 +1,5 @@
 //! Records from which topics a transaction has computed the rows that it writes, so that an erasure can follow the
-//! data.
+//! data. An *erasure* removes chosen records, usually those of one person, with all their copies.
 //!
 //! After `INSERT INTO archive SELECT * FROM users`, the topic of `archive` has personal data from `users`. This has two
 //! consequences:
@@ -59,7 +59,8 @@ impl Reads {
         self.copies.get(target)
     }
 
-    /// Fails if a topic was erased after it was read. Apply checks that too, but the records are in the WAL by then.
+    /// Fails if a topic was erased after it was read. The state machine checks that too when it applies the commit, but
+    /// the erased data is in the WAL again by then.
     pub(crate) fn check(&self, erasures: &Erasures) -> Result<(), SqlError> {
         let erased = self.topics.values().find(|(topic, read_at)| erasures.last_of(topic.id) > *read_at);
         erased.map_or(Ok(()), |_| Err(erased_meanwhile()))

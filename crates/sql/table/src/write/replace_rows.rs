@@ -69,7 +69,9 @@ impl RowReplacement {
         let stored = writes.stored_topic(&table)?;
         if stored.is_some() {
             let topic = topic_of(&table)?;
-            // The stored table would keep the rows of removed records, and no tombstone would ever name them.
+            // `trimmed` is the LSN at which records were last removed from the start of the topic. The table keeps
+            // their rows on disk, but `read_old_keys` would not find their keys, so no tombstone would ever remove
+            // them.
             if topic.partitions != 1 || shard.topic_history(topic.id).trimmed > Lsn(0) {
                 let message = format!("topic \"{}\" was trimmed or has got more partitions", topic.name);
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -88,7 +90,8 @@ impl RowReplacement {
         &self.table
     }
 
-    /// Finds the keys that have a row at `snapshot`, or after an earlier replacement in the same transaction. Blocks.
+    /// Finds the keys that have a row at `snapshot` (the ends of the partitions at one LSN), or after an earlier
+    /// replacement in the same transaction. Blocks.
     pub fn read_old_keys(mut self, snapshot: &Cut) -> Result<Self, SqlError> {
         let shard = self.table.shard.clone();
         for (partition, end) in self.stored.into_iter().flat_map(|topic| snapshot.of_topic(topic)) {

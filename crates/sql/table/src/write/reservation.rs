@@ -1,10 +1,13 @@
 //! Lets a long statement commit while short transactions keep changing the same table.
 //!
-//! `UPDATE users SET email = mail` takes seconds. If the application changes one user meanwhile, the statement has a conflict,
-//! and each further attempt has another. So it reserves the topic before it tries again. Apply then refuses the commits of
-//! other SQL transactions there, and these wait until the reservation has ended.
+//! `UPDATE users SET email = mail` takes seconds. If the application changes one user meanwhile, the statement has a
+//! conflict, and each further attempt has another. So it reserves the topic before it tries again. The state machine of
+//! the log then refuses the commits of other SQL transactions there, and these wait until the reservation has ended.
 //!
 //! A reservation only decides who commits first. If it expires too early, the usual checks still find each conflict.
+//!
+//! One command, `ReserveTopics`, takes a reservation and renews it. With a duration of 0, it ends the reservation of
+//! its `owner`, which is a random number. It is refused while another owner has one of the topics.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use daybook_types::{Lsn, TopicId};
 use daybook_world::Backoff;
 use tokio::sync::oneshot;
 
-/// If the member of the statement fails, other writers wait for this long.
+/// If the server that runs the statement fails, other writers wait for this long.
 const DURATION_MS: u16 = 5000;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Each attempt of a waiting session is a small entry in the log.

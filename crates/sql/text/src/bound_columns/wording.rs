@@ -64,7 +64,8 @@ impl Wording {
         Ok(wording)
     }
 
-    /// False only if the text certainly means the same with the present columns.
+    /// False only if the text certainly means the same with the present columns. `columns` compares these with the
+    /// bound ones.
     pub fn is_affected_by(&self, columns: &ColumnMatch<'_>) -> bool {
         self.takes_all && !columns.is_unchanged()
             || self.uses_positions && !columns.keeps_positions()

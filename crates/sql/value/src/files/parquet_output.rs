@@ -3,6 +3,8 @@
 //! Other programs must be able to read the file, so each column gets a type that all common readers support. Any other
 //! type, such as `jsonb` or `numeric` without a precision, becomes text. A property in the footer lists those columns,
 //! so that Daybook gets their types back when it reads the file.
+//!
+//! `Cells` is an Arrow column that is downcast to its PostgreSQL type, and a *cell* is one of its values.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

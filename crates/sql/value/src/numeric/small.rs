@@ -81,7 +81,9 @@ impl SmallNumeric {
         Self::new(self.digits.checked_mul(other.digits)?, self.scale + other.scale)
     }
 
-    /// See [`Numeric::divided`].
+    /// See [`Numeric::divided`]. The scale is chosen as in PostgreSQL, which has digits in base 10,000 (*groups*).
+    /// `groups` estimates the power of the first group of the quotient, so that it gets at least `SIGNIFICANT_MIN`
+    /// significant digits.
     pub fn divided(self, other: Self) -> Option<Self> {
         let (above, first_above) = self.first_group()?;
         let (below, first_below) = other.first_group()?;

@@ -34,9 +34,9 @@ pub(crate) struct Hint {
 }
 
 impl Hint {
-    /// For a scan of about `rows` rows, which returns `columns` with the types of `output`. The cache compares values
-    /// in the form of a [`Key`]. Returns `None` unless that form has exactly the order and the equality of the values
-    /// in the hint's column.
+    /// Accepts a hint for a scan of about `rows` rows, which returns `columns` with the types of `output`. The cache
+    /// compares values in the form of a [`Key`]. Returns `None` unless that form has exactly the order and the equality
+    /// of the values in the hint's column.
     pub fn new(
         hint: &ScanHint,
         (columns, output): (&[usize], &Schema),
@@ -72,8 +72,9 @@ impl Hint {
         }
     }
 
-    /// Returns a condition for a sort that has not seen enough rows to have a limit. If the sort gets all `rows` of the
-    /// chunk, the first values among these give a limit, so the other columns need not be read for all of them.
+    /// Returns a condition for a sort that has not seen enough rows to have a *limit*, which is the last value that it
+    /// still needs (the 50th in the example above). If the sort gets all `rows` of the chunk, the first values among
+    /// these give a limit, so the other columns need not be read for all of them.
     pub fn within_chunk(&self, chunk: &Chunk, rows: Option<&BooleanBuffer>) -> Result<Option<Condition>, CacheError> {
         let NeededValues::First(first) = &self.needed else { return Ok(None) };
         if !self.is_unfiltered || first.limit().is_some() || chunk.rows() < 2 * first.count {
