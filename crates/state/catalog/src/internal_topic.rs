@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use daybook_command::CreateTopic;
 use daybook_types::{TopicId, TopicName};
 
-/// The read-only topic to which apply copies committed offsets.
+/// The read-only topic to which the server copies committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The read-only topic of denied requests and administrative changes.
@@ -28,8 +28,8 @@ pub(crate) const RESERVED_NAMES: [&str; 5] =
     [OFFSETS_TOPIC, AUDIT_TOPIC, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
 /// Sets everything that determines the size of the topic, so that broker defaults cannot prevent its compaction. Every
-/// member must create the same topic when it applies the log, so these values can change only with a new version of the
-/// rules of apply.
+/// member must create the same topic when it applies the log, so these values can change only with a new
+/// `RulesVersion`, to which all members switch at the same entry.
 pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
     let configs = [
         (INTERNAL_CONFIG, "true"),
@@ -43,7 +43,7 @@ pub(crate) fn offsets_topic_configs() -> BTreeMap<String, String> {
 }
 
 /// The command that creates the audit topic. It sets each config that removes records, so that no broker default
-/// applies. As above, these values can change only with a new version of the rules of apply.
+/// applies. As above, these values can change only with a new `RulesVersion`.
 pub fn create_audit_topic(id: TopicId) -> CreateTopic {
     let fixed = [(INTERNAL_CONFIG, "true"), ("cleanup.policy", "delete"), ("segment.bytes", "67108864")];
     let configs = fixed.into_iter().chain(AUDIT_RETENTION).map(|(name, value)| (name.to_owned(), value.to_owned()));

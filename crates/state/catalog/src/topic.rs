@@ -13,7 +13,8 @@ use daybook_types::{LeaderEpoch, PartitionId, PartitionIndex, TopicId, TopicName
 
 use crate::TopicSettings;
 
-/// Names the source that mirrors a topic. It is not among the definitions of topic configs, so clients cannot set it.
+/// Names the source that *mirrors* a topic: it copies the topic from another cluster, and clients cannot write to it.
+/// It is not among the definitions of topic configs, so clients cannot set it.
 pub const MIRROR_CONFIG: &str = "daybook.mirror.source";
 
 /// Setting it to `true` *spreads* a topic: its later records are stored in data shards, which are Raft groups with
@@ -34,7 +35,8 @@ pub struct Topic {
     pub configs: BTreeMap<String, String>,
     /// The effective settings, including defaults from broker configs.
     pub settings: TopicSettings,
-    /// The topics from which the server has put data into this one.
+    /// The topics from which the server has put data into this one, so that the erasure of a person's records can find
+    /// the copies.
     pub derived_from: DerivedFrom,
     /// Whether the server has created it because a client used its name, and no user has changed it since.
     pub is_automatic: bool,

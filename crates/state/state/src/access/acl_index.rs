@@ -33,7 +33,8 @@ pub struct AclQuery<'a> {
     pub principal: &'a str,
     /// Further principals whose rules apply.
     pub roles: &'a [String],
-    /// Further principals of which only the denials apply. None of them is `principal` or among `roles`.
+    /// Further principals of which only the denials apply. For example, a user who acts as a role keeps its own
+    /// denials. None of them is `principal` or among `roles`.
     pub restricted_as: &'a [String],
     /// In canonical form: not an IPv4-mapped IPv6 address.
     pub address: IpAddr,

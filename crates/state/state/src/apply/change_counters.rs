@@ -1,15 +1,18 @@
 //! Counters in shared memory, by which the SQL process learns whether its copies of the state are current.
 //!
-//! That process keeps copies of the topics, users and definitions. Asking the node before each statement would cost a
-//! round trip, whereas reading a counter costs almost nothing. Further counters say which topics have new records, so
-//! that only the views over those topics wake up.
+//! The SQL process is a child of the node, and runs queries and views. It keeps copies of the topics, users and SQL
+//! objects (*definitions*). Asking the node before each statement would cost a round trip, whereas reading a counter
+//! costs almost nothing. Further counters say which topics have new records, so that only the views over those topics
+//! wake up.
 //!
-//! Apply writes them before it answers. A reader that checks them therefore sees every acknowledged write.
+//! The node writes them when it applies an entry of the log, before it answers. A reader that checks them therefore
+//! sees every acknowledged write.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use daybook_types::{Lsn, TopicId};
 
+/// The indexes of the counters. The LSN of the last applied entry is first, and one for each [`Metadata`] follows.
 const APPLIED: usize = 0;
 const TRIMS: usize = Metadata::Members as usize + 1;
 /// Not 0 if the entry that is being applied must wake the reader.

@@ -30,6 +30,8 @@ impl ShardState {
         Ok(self)
     }
 
+    /// Rebuilds the steps that lead to the checkpoint. A *cut* is the end of a partition with its open transactions. If
+    /// the history does not lead to the restored cuts, the steps begin at the checkpoint.
     fn stored_steps(&self) -> Steps {
         let cuts: Cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.cut())).collect();
         let existed =

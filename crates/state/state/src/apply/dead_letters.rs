@@ -2,7 +2,8 @@
 //!
 //! The command appends copies of these records, the *dead letters*, to another topic, and stores the group's progress
 //! past them. Both happen or neither, so a crash cannot lose or repeat a letter. It is refused if the original topic
-//! had an erasure after the records were read, because the copies could bring erased data back.
+//! had an *erasure* (a removal of a person's records) after the records were read at `read_at`, because the copies
+//! could bring erased data back.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{AppendBatch, Derivation, DerivedFrom, PutSharePartition, ShareRefusal};
@@ -36,6 +37,7 @@ impl ShardState {
             return Ok(Err(ShareRefusal::DeadLetters { partition: letters.partition }));
         }
 
+        // The catalog notes where the letters came from, so that a later erasure in that topic knows of these copies.
         let mut from = DerivedFrom::default();
         if let Some(source) = self.derived.catalog.read().topic_by_id(put.partition.topic) {
             from.add(source.name.as_str(), Derivation::Letters, at.lsn);

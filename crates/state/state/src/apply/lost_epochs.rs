@@ -1,5 +1,5 @@
-//! Where the partitions ended when a restore or a promotion lost the latest entries, and so began a new *timeline*.
-//! Kafka's consumers notice the loss by this (KIP-320).
+//! Where the partitions ended when the restore of a backup, or a failover to another region, lost the latest entries,
+//! and so began a new *timeline*. Kafka's consumers notice the loss by this (KIP-320).
 //!
 //! Suppose that a consumer has read up to offset 30 in leader epoch 4, and that a restore keeps only 10 records. New
 //! records then get the offsets from 10 on, in a much higher epoch. When the consumer sees that epoch, it asks where

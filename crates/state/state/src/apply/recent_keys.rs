@@ -1,9 +1,9 @@
 //! Remembers the hashes of the keys that the latest SQL transactions have written to a partition.
 //!
 //! A transaction must not commit if another one has written the same key meanwhile. Its session compares the keys up to
-//! some offset, but more records can arrive before the commit is applied, and apply cannot decode records. For example,
-//! two sessions have both checked up to offset 40, and write the keys 1 and 2. The first commit appends offset 40, and
-//! leaves the hash of key 1 here. The second has another hash, so it is accepted too.
+//! some offset, but more records can arrive before the commit is applied, and the state machine (*apply*) cannot decode
+//! records. For example, two sessions have both checked up to offset 40, and write the keys 1 and 2. The first commit
+//! appends offset 40, and leaves the hash of key 1 here. The second has another hash, so it is accepted too.
 //!
 //! If the hashes of some records are not known, for example because a Kafka producer wrote them, the lookup says so.
 

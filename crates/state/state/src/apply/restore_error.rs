@@ -1,7 +1,7 @@
 //! The errors of building the state from a checkpoint, at the start of a shard or in an offline command.
 //!
-//! Most mean that the index store is damaged, or that a newer release has written it. They name the key that could not
-//! be read.
+//! Most mean that the *index store*, the key-value store that has the checkpoint, is damaged, or that a newer release
+//! has written it. They name the key that could not be read.
 
 use daybook_kv::{KvError, Space};
 use daybook_types::codec::DecodeError;

@@ -48,7 +48,8 @@ pub fn decode_configs(bytes: Bytes) -> Result<ConfigsOfGroup, DecodeError> {
     daybook_types::codec::decode(bytes, FORMAT_VERSION, ToEnd::read)
 }
 
-/// Encodes a pending offset: its LSN, whether it is superseded, then the fields of a committed offset.
+/// Encodes a pending offset: its LSN, whether a later commit has replaced it (`superseded`), then the fields of a
+/// committed offset.
 pub fn encode_pending(pending: &PendingOffset) -> Bytes {
     daybook_types::codec::encode(FORMAT_VERSION, |out| {
         out.u64(pending.written_at.0);

@@ -1,8 +1,9 @@
 //! Remembers at which LSNs the topics of a source had all rows of their tables.
 //!
-//! A source first copies the existing rows of a table, and may have to copy them again later. During a copy, the topic
-//! is *incomplete*, and a query of it would silently miss rows. A query can also read at an earlier LSN, so a flag is
-//! not enough, and each topic has a list of periods. This file also says which topics the source writes to now.
+//! A *source* writes the changes of the tables of another database to topics, which is called *capturing* them. It
+//! first copies the existing rows of a table, and may have to copy them again later. During a copy, the topic is
+//! *incomplete*, and a query of it would silently miss rows. A query can also read at an earlier LSN, so a flag is not
+//! enough, and each topic has a list of periods. This file also says which topics the source writes to now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

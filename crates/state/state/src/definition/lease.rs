@@ -1,5 +1,6 @@
-//! What the log stores about the *lease* of a definition: the right of one member to run its sink, changelog or
-//! watermark.
+//! What the log stores about the *lease* of a SQL object (a *definition*): the right of one member of the cluster to do
+//! its background work. That is running a sink, writing the changes of a view to a topic, or advancing the watermark of
+//! a table.
 //!
 //! The holder renews the lease regularly. Another member may take the next one when it has been unused for some time.
 //! `apply/leases.rs` has these rules.
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 /// The last lease that a member has taken for one definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct StoredLease {
+    /// Each new lease has a higher number. Writes under an earlier one are refused, which fences the former holder.
     pub number: u64,
     pub holder: NodeId,
     /// The time of the last entry that has taken or checked it.

@@ -1,7 +1,9 @@
 //! The counters from which identity columns take their next values. They are state of the log, so sessions on different
-//! members never get the same value. A counter exists for as long as the definition of its table.
+//! members never get the same value. A counter exists for as long as the *definition* of its table, which is its entry
+//! in the catalog.
 //!
-//! They are not a part of [`crate::definition::Definitions`], so a reservation does not wake the readers of definitions.
+//! They are not a part of [`crate::definition::Definitions`], so taking values does not wake the readers of
+//! definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
 //! `StreamIndex`, through which readers find the records of events: by stream and version, by position in the order of
 //! all events, or by type and tag.
 //!
-//! The events since the last checkpoint are indexed in memory, in *generations*, and all older ones in the index store.
-//! Only apply adds to the index (`streams.rs`). This file has the shared state, and `lookup.rs` has the searches that
-//! combine both parts.
+//! The events since the last checkpoint are indexed in memory, in *generations*, and all older ones in the *index
+//! store*, which is the key-value store of the checkpoints. Each checkpoint freezes the active generation, and writes
+//! it there. Only the state machine (*apply*) adds to the index (`streams.rs`). This file has the shared state, and
+//! `lookup.rs` has the searches that combine both parts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

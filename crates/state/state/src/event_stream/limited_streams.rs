@@ -2,8 +2,9 @@
 //! whose records still exist, and a SQL scan must omit them. Most streams have neither, so with this list the scan need
 //! not look up each stream.
 //!
-//! A stream is *limited* from its first metadata event or its tombstone on. In both cases the index has an entry for its
-//! metadata stream, and the names of these entries are adjacent in the index store.
+//! A stream is *limited* from its first metadata event or its tombstone on. In both cases the index has an entry for
+//! its metadata stream, whose name begins with `METADATA_PREFIX`. So one scan finds these entries in the stored part of
+//! the index. Those since the last checkpoint are in the *generations* in memory.
 
 use daybook_kv::{KvError, Space};
 use daybook_record::event::METADATA_PREFIX;

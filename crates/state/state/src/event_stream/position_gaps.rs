@@ -1,4 +1,5 @@
-//! The positions, in the order of all events, that were skipped after a restore or a promotion had lost events.
+//! The positions, in the order of all events, that were skipped after the restore of a backup, or a failover to another
+//! region, had lost events.
 //!
 //! Suppose that a subscriber has read up to position 30, and that a restore keeps only 10 events. If new events got the
 //! positions from 10 on, the subscriber would miss 20 of them. So they get positions beyond any that a lost event can have.

@@ -1,4 +1,5 @@
-//! What the index knows about one event stream and one event, and how that is encoded.
+//! What the index knows about one event stream and one event, and how that is encoded. The *version* of an event is its
+//! number in its stream, and its *position* is its number in the order of all events.
 //!
 //! A `Stream` has its next version, its retention settings and whether it is deleted, which is all that apply needs to
 //! check an expected version. An `EventLocation` says at which partition and offset the record of an event is. There

@@ -1,9 +1,9 @@
 //! Gives the two copies of a spread partition the same end, after one of their logs has lost entries.
 //!
-//! The main shard has the offsets of such a partition, and a data shard has its records. After a recovery, one copy can
-//! be shorter. It is extended with *fillers*, which are batches without data, so that no offset is used twice. A
-//! transaction that is open only in the data shard gets its marker here, because the lost entries will never deliver
-//! it.
+//! A *spread* partition is in two Raft groups. The *main shard* has its offsets, and a *data shard* has its records, in
+//! the copy that is called the *replica*. After a recovery, one copy can be shorter. It is extended with *fillers*,
+//! which are batches without data, so that no offset is used twice. A transaction that is open only in the data shard
+//! gets its marker here, because the lost entries will never deliver it.
 
 use daybook_types::{Offset, ProducerEpoch, ProducerId};
 
@@ -11,7 +11,8 @@ use crate::partition::{AppendContext, Partition, show};
 
 impl Partition {
     /// Extends a replica to `to`, over offsets whose batches it lacks. For an open transaction and its first offset,
-    /// `lost_outcome` says whether it commits, if its marker is among them. It is never called by apply.
+    /// `lost_outcome` says whether it commits, if its marker is among them. Only a recovery calls it, and never an
+    /// entry of the log.
     pub fn skip_lost(
         &mut self,
         to: Offset,
@@ -27,7 +28,8 @@ impl Partition {
         self.fill_to(to, at.time, at);
     }
 
-    /// Extends the shorter of this partition and `replica` with fillers. No record is removed. It is never called by apply.
+    /// Extends the shorter of this partition and `replica` with fillers. No record is removed. Only a recovery calls
+    /// it, and never an entry of the log.
     pub fn align(&mut self, replica: &mut Self, at: AppendContext) {
         // These transactions would never get their markers. If the replica is behind, each has one among its missing offsets.
         let is_behind = replica.stored().end < self.stored().end;

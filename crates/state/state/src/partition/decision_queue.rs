@@ -66,8 +66,9 @@ impl DecisionQueue {
         self.progress.subscribe()
     }
 
-    /// The decision `from`, and the following ones that fit in `bytes_max`. `None` if it is not in the queue.
-    /// They end before a [`Decision::Recover`], so that the former replicas never get beyond it.
+    /// The decision `from`, and the following ones that fit in `bytes_max`. `None` if it is not in the queue. They end
+    /// before a [`Decision::Recover`], with which the data shard continues from one replica alone, so that the former
+    /// replicas never get beyond it.
     pub fn read(&self, from: DecisionNumber, bytes_max: usize) -> Option<PlaceDecisions> {
         let decided = self.progress.borrow().decided;
         let state = self.lock();

@@ -1,8 +1,10 @@
-//! A queue whose items have consecutive numbers, for the exchange between the main shard and a data shard.
+//! A queue whose items have consecutive numbers, for the exchange between two Raft groups: the *main shard*, which
+//! assigns offsets, and a *data shard*, which stores the records of some partitions.
 //!
-//! The data shard keeps its batches in one until they get offsets, and the main shard keeps its decisions in one until
-//! the data shard has carried them out. By the numbers, both recognize a repeated command. Most items leave within
-//! milliseconds, so a checkpoint stores only those that are in the queue at that moment.
+//! The data shard keeps its batches in one until they get offsets, and the main shard keeps its *decisions*, such as
+//! "append the next batch at offset 100", in one until the data shard has carried them out. By the numbers, both
+//! recognize a repeated command. Most items leave within milliseconds, so a checkpoint stores only those that are in
+//! the queue at that moment.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Applies the commands with which the leader supervises data shards.
+//! Applies the commands with which the leader supervises *data shards*, which are further Raft groups that store the
+//! records of some partitions.
 //!
 //! A *job* is the move of a replica or the removal of a member, with a deadline. The leader extends the deadline while
 //! the job makes progress, and otherwise stops it. It also records which data shards are down, so that they get no new

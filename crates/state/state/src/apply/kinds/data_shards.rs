@@ -1,8 +1,10 @@
-//! Saves and restores what the main shard knows about its data shards.
+//! Saves and restores what the main shard knows about its data shards. Each shard is a Raft group, and the *main shard*
+//! orders all writes.
 //!
 //! A data shard stores the records of some partitions, and repeats the *decisions* that the main shard makes about
-//! them. One value has all data shards with their members and their progress. Each decision that its data shard may
-//! still need has its own key. Without data shards, nothing is stored.
+//! them, such as "append the next batch at offset 100". A batch is *ordered* when it has its decision, and a decision
+//! is *placed* when the data shard has carried it out. One value has all data shards with their members and their
+//! progress. Each decision that its data shard may still need has its own key. Without data shards, nothing is stored.
 //!
 //! These are two *kinds* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
 //! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they

@@ -1,7 +1,8 @@
-//! Saves and restores the leases that say which member runs each sink, changelog or watermark.
+//! Saves and restores the leases that say which member runs each sink, writes the changes of a view to its topic, or
+//! advances the watermark of a table.
 //!
-//! Apply refuses the writes of a member whose lease has ended, so their numbers must survive a restart. All leases are
-//! stored as one value.
+//! Leases are numbered. The state machine refuses the writes of a member whose lease has ended, so their numbers must
+//! survive a restart. All leases are stored as one value.
 //!
 //! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
 //! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they

@@ -1,4 +1,4 @@
-//! Saves and restores the version of the apply rules.
+//! Saves and restores the version of the rules by which the state machine applies commands.
 //!
 //! A release that changes how a command is decided applies the change only from a new version on, so that old entries
 //! keep their outcomes. The restore fails if this program does not implement the stored version.

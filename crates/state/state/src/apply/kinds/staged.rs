@@ -1,4 +1,5 @@
-//! Saves and restores the batches that a data shard has stored, but not yet appended to their partitions.
+//! Saves and restores the batches that a data shard has stored, but not yet appended to their partitions. A *data
+//! shard* is a further Raft group that stores the records of some partitions, while the *main shard* orders all writes.
 //!
 //! Such a batch is *staged*: it waits for the decision of the main shard, which assigns its offsets. The WAL is freed
 //! after a checkpoint, so the checkpoint must have these batches. It also has the number of the next decision to
@@ -49,6 +50,7 @@ impl Kind for StagedKind {
 
     fn checkpoint(&self, state: &mut ShardState, content: &mut CheckpointContent) {
         let batches = &mut state.derived.staged.lock().batches;
+        // This is true for a data shard that has placed a decision, and never for the main shard.
         if state.is_replica() {
             let value = daybook_types::codec::encode(FORMAT_VERSION, |out| {
                 out.u64(state.counters.placed.0);

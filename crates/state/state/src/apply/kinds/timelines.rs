@@ -1,8 +1,9 @@
 //! Saves and restores the list of timelines.
 //!
-//! A restore or a promotion loses the latest entries, and begins a new *timeline* that uses their LSNs again. By this
-//! list, and by the offsets at which the partitions began in each timeline, the server recognizes the tokens and
-//! positions of lost writes. A cluster in its first timeline stores nothing.
+//! The restore of a backup, or a failover to another region (a *promotion*), loses the latest entries, and begins a new
+//! *timeline* that uses their LSNs again. By this list, and by the offsets at which the partitions began in each
+//! timeline, the server recognizes the read-your-writes tokens and the positions that refer to lost writes. A cluster
+//! in its first timeline stores nothing.
 //!
 //! This is one *kind* of state in the list of `kinds.rs`. A checkpoint writes each kind to the *index store* (an
 //! embedded key-value store), a start reads it back, and members compare its hash, the *digest*, to check that they
