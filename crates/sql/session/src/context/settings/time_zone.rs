@@ -33,16 +33,7 @@ pub(super) fn zone(text: &str) -> Option<String> {
     if text.parse::<Tz>().is_ok() {
         return Some(text.to_owned());
     }
-    // Accept zone names with different letter case, such as Europe/berlin.
-    let titled: String = text
-        .split('/')
-        .map(|part| {
-            let mut letters = part.chars();
-            letters.next().map_or(String::new(), |first| {
-                first.to_uppercase().chain(letters.flat_map(char::to_lowercase)).collect()
-            })
-        })
-        .collect::<Vec<_>>()
-        .join("/");
-    titled.parse::<Tz>().is_ok().then_some(titled)
+    // PostgreSQL ignores the letter case of a name, so `america/new_york` is valid too.
+    let mut names = chrono_tz::TZ_VARIANTS.iter().map(|zone| zone.name());
+    names.find(|name| name.eq_ignore_ascii_case(text)).map(str::to_owned)
 }
