@@ -50,13 +50,13 @@ impl Streams {
 
     /// The event topics by name, restricted to one if the filters specify it.
     fn topics(&self, filters: &[Expr]) -> VecDeque<(TopicId, String)> {
-        let wanted = filters.iter().find_map(topic_of);
+        let wanted = Vec::from_iter(filters.iter().filter_map(topic_of));
         let catalog = self.privileges.shared.shard.catalog();
         let event_topics = catalog.topics().filter(|topic| topic.settings.streams);
         // The names of streams are the keys of records, so listing them needs READ.
         event_topics
             .filter(|topic| self.privileges.allows_topic(Operation::Read, topic.name.as_str()))
-            .filter(|topic| wanted.as_deref().is_none_or(|wanted| wanted == topic.name.as_str()))
+            .filter(|topic| wanted.iter().all(|wanted| wanted == topic.name.as_str()))
             .map(|topic| (topic.id, topic.name.as_str().to_owned()))
             .collect()
     }
