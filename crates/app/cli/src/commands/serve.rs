@@ -61,7 +61,7 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).args(flag).exec(),
         Err(error) => error,
     };
-    Err(error).context("can't restart to install a snapshot; start the server again")
+    Err(error).context("cannot restart the server; start the server again")
 }
 
 /// Like [`start_log`], for the child process that runs SQL. A panic can quote a value that a query has read, so only a
