@@ -1,7 +1,8 @@
 //! Answers whether a member can be stopped now, for `daybook cluster can-stop` and for removals, and whether this
 //! member is ready, for `/readyz`.
 //!
-//! A member can stop if every shard keeps a majority with all its data without it. Shard 0 records the voters, but only
+//! A member can stop if every shard keeps a majority with all its data without it, no shard of the member is changing
+//! its voters, and its views and its work can continue on other members. Shard 0 records the voters, but only
 //! the members know whether their replicas work at this moment. So this file asks all of them, and passes their answers
 //! to [`Safety`], which has the rule.
 //!
