@@ -22,7 +22,7 @@ use crate::session::Session;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time until a response begins, and between its parts. It is long, because an append waits for the disk, and a read
-/// can wait until the server has applied an earlier write that the request names.
+/// can wait until the server has applied an earlier write that the client wants to see in the result.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum response size. A page is far smaller unless it contains very large events.
 const ANSWER_BYTES_MAX: usize = 512 * 1024 * 1024;

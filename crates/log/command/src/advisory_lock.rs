@@ -33,7 +33,7 @@ pub struct AdvisoryLock {
 pub struct LockHolder {
     /// A random number.
     pub id: u64,
-    /// The entry that granted the first lock. `None` asks for that lock.
+    /// The entry that granted the first lock. `None` if the holder is still asking for its first lock.
     pub since: Option<Lsn>,
     /// Increases whenever the session asks for another set of locks.
     pub version: u64,

@@ -135,7 +135,8 @@ impl InFlightEntries {
         self.state.lock().replicating.retain(|one| one.since.elapsed() < limit);
     }
 
-    /// Answers `Unknown` to all callers. Consensus would report an entry only when its fate is known.
+    /// Answers `Unknown` to all callers. Otherwise they would wait until consensus knows whether their entries are
+    /// committed.
     pub fn abandon(&self) {
         *self.state.lock() = FlightState::default();
     }

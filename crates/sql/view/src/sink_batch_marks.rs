@@ -1,13 +1,14 @@
-//! The *marks* of a sink that appends the rows of a query: the LSNs at which it divides those rows into batches.
+//! Lets a sink that appends the rows of a query to another system find the same batch again after a failure.
 //!
-//! A batch has the rows that the result has gained between two marks. If the sink moves to another member or repeats a
-//! batch, it must find the same rows there. Each member (server) computes the view itself, and normally chooses by
-//! itself which writes it combines into one atomic update (*step*). Here the members have to agree on where a step
-//! ends.
+//! Suppose that a sink sends the rows that a view has gained between LSN 100 and LSN 200, and its server (*member*)
+//! crashes. Another member must repeat the batch with the same rows, or the target would miss some or get them twice.
+//! But each member computes the view itself, and chooses which writes it combines into one atomic update (*step*). If
+//! it went from LSN 90 to LSN 210 in one step, it would not know which rows belong to the batch.
 //!
-//! A mark is the LSN of the entry that sets it, so a member knows it before its views can pass it. The view of the
-//! sink, and the views that this one reads, never skip a mark that they can reach. This file reads the marks from the
-//! progress that the sink stores in the log.
+//! So the sink first writes a log entry, `SinkChange::Mark`. The LSN of that entry is a *mark*, at which a batch ends.
+//! A member therefore knows a mark before its views can pass it. The view of the sink, and the views that this one
+//! reads, end a step at each mark for which their input is still available. This file reads the marks from what the
+//! sink stores in the log.
 
 pub(crate) mod of_view;
 
@@ -30,11 +31,13 @@ pub struct MarkedBatch {
     pub end: Lsn,
     /// The number of its first row. A sink numbers all its rows, as a partition does.
     pub first: Offset,
+    /// Identifies the rows, regardless of their order.
     pub digest: RowsDigest,
 }
 
 /// The input of a query at a mark. It has the end and the open transactions of each partition (the *cut*), and the
-/// watermarks. The sink stores it, because the log forgets these for old LSNs.
+/// watermarks, which say how far event time has advanced. The sink stores it, because the log forgets these for old
+/// LSNs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkedInput {
     pub lsn: Lsn,
@@ -111,17 +114,22 @@ impl SinkMarks {
 
         // A target can ask for only the rows after the creation of the sink.
         let created = sink.sink().is_ok_and(|sink| sink.skips_load()).then_some(sink.created);
+        // `end` is the end of the batch that the sink has recorded in its progress. `stored.mark` is the last mark that
+        // it has set, which need not have a batch yet.
         let lsns = [Some(delivered), created, end, stored.mark].into_iter().flatten().filter(|lsn| *lsn >= delivered);
         Self { delivered, is_sending: end > Some(delivered), lsns: lsns.collect(), inputs: progress.inputs }
     }
 }
 
-/// The part of the stored progress of a sink that determines its marks, or which changes its input must keep for it.
+/// The part of the stored progress of a sink that the views need. It determines the marks, and the LSN after which the
+/// input of the sink must keep its changes until they are delivered.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct SinkProgress {
     pub committed: Option<SinkCommit>,
+    /// Takes the place of `committed` while a table in the target lacks a part of its load.
     pub partial: Option<SinkCommit>,
+    /// The target has no row from after this LSN.
     pub sent: Lsn,
     pub batch: Option<MarkedBatch>,
     pub inputs: Vec<MarkedInput>,

@@ -3,7 +3,7 @@
 //! The table is in `keys.rs`, and has one row for each setting of the server, in the form `name: Type = "default" in
 //! MIN..=MAX;` with an optional range. Each row becomes a typed field, such as `settings.kafka.listen`, and a
 //! `KeyInfo`, with which text is validated and the reference is printed. The suffix `for sql_process` marks a key or a
-//! section that the server passes to its child process for SQL.
+//! section that the server passes to its child process for SQL. On a key, a comma precedes the suffix.
 
 macro_rules! settings {
     (

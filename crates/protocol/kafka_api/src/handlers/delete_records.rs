@@ -2,7 +2,8 @@
 //! unreadable, and their files are removed.
 //!
 //! Tables, views and sinks may still need those records. So the request first waits a limited time for such readers. It
-//! is refused if it would remove the input of a table or a view that the voting members do not have yet.
+//! is refused if a table or a view with the option `members` needs the records to be built again, and a majority of the
+//! voters has not reported a copy of that table or view.
 //!
 //! A *trim* is the log's command that advances one start offset. *Apply* is the step that executes it, and an *LSN* is
 //! the number of a log entry. A *sink* copies records to another system.
@@ -88,8 +89,9 @@ fn plan(
     }
 }
 
-/// Refuses the trims that would remove the input of a table or a view that the voting members lack. If such a view is
-/// only on members that serve queries, it could not be built again after their loss.
+/// Refuses the trims that would remove the input of a table or a view with the option `members`, unless a majority of
+/// the voters has reported a copy of that table or view. If such a view is only on members that serve queries, it could
+/// not be built again after their loss.
 async fn refuse_needed_records(broker: &Broker, planned: &mut [Result<TrimPartition, ErrorCode>]) {
     let topics = Vec::from_iter(planned.iter().flatten().map(|trim| trim.partition.topic));
     let refused = broker.removals.refused(broker.shards.of_metadata(), Removal::Trim, &topics).await;

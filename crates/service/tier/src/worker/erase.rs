@@ -1,29 +1,21 @@
-//! Removes erased data from the bucket, and reports how far that is.
+//! Removes erased data from the bucket (object storage), and reports the progress.
 //!
-//! An *erasure* removes the records of a person, and is identified by its LSN. The bucket still has them in its
-//! *restore points*, which are stored checkpoints, and in the *chunks* of files to which those and the members refer. A
-//! restore point is *clean* if it has no erased data. The steps are:
+//! Suppose that a customer asks to be deleted, and an *erasure* removes their records from the files of all servers
+//! (*members*). A restore of yesterday's state would bring the records back, because the bucket still has them in its
+//! *restore points*, which are stored checkpoints, and in the *chunks* (parts of files) to which those and the members
+//! refer. So each *shard*, a replicated log, needs a *clean* restore point, which has no erased data, and must then
+//! delete the older objects:
 //!
-//! 1. When all members have cleaned their files and views, the leader takes a restore point. Whichever member takes a
-//!    later one, it is clean too, because it adds patches only to a point that is known to be clean. Data shards go first, because a point of shard 0 needs theirs.
-//! 2. Each member publishes its references, and trims its cache.
-//! 3. When the earlier points have expired, the leader deletes the unused chunks.
+//! 1. When all members have cleaned their files and views, the leader takes a restore point, and writes `CleanFrom`.
+//! 2. Each member publishes the list of the chunks that it still uses, trims its cache, and writes `Released`.
+//! 3. When the earlier points have expired, the leader deletes the unused chunks, and writes `Done`.
 //!
-//! Each step ends with a mark in the bucket, so any member can continue. The marks are `CleanFrom`, `Released` and
-//! `Done`, in this order.
+//! These three are *marks*: objects in the bucket whose names say that a step is complete for all erasures up to an
+//! LSN. So any member can continue after a failure.
 //!
-//! A restore or a recovery begins a new cluster, with its own directory below the same URL. A cluster never changes the
-//! directory of another one, which may still be running. So it reports each such directory as out of reach.
-//!
-//! `Worker` (in `worker.rs`) does the periodic work with the bucket for one *shard*, a replicated log, on this member.
-//! `self.shard` is that shard, and `self.tier` has its directory in the bucket, its local directory and its options.
-//! `self.main` is shard 0 (`MAIN`), which has the erasures. The other shards are *data shards*, with the records of
-//! some partitions, and `positions_of` gives the entry of each that shard 0 has reached. `owners` are the members that
-//! publish a list of the chunks that they use, and `collect` deletes the chunks that nothing refers to.
-//!
-//! A *mark* is an object whose name says that a fact holds for all erasures up to an LSN. A *location* is a place that
-//! can have erased data, and the user sees a report for each. `erased_to` is the last erasure that is done in this
-//! member's own files. The *restore window* is the time for which restore points are kept.
+//! A restore point can be stored as a *patch*, the difference from an earlier point, whose bytes then stay in the
+//! bucket. A member adds patches only to a point that is known to be clean. So all points after step 1 are clean too,
+//! whichever member takes them.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +32,7 @@ use crate::positions::{MAIN, positions_of};
 use crate::references::{Listing, PointId};
 use crate::tier::of_cluster;
 
+/// A *location* is a place that can have erased data. The user sees a report for each.
 const LOCATION: &str = "bucket";
 const OTHER_CLUSTERS: &str = "other clusters in the bucket";
 const NOT_CLEANED: &str = "all members must first clean their files and views";
@@ -59,6 +52,7 @@ impl Worker {
     /// other clusters. `leads` means that this member is the leader, and has checked that no other process uses its
     /// term.
     pub(super) fn follow_erasures(&mut self, leads: bool) -> Result<(), TierError> {
+        // `self.main` is shard 0 (`MAIN`), which has the erasures. `self.shard` is the shard of this worker.
         let erasures = self.main.erasures();
         // The other clusters are reported first. Otherwise an erasure could appear to be finished before they are
         // listed.
@@ -74,6 +68,7 @@ impl Worker {
         self.report_erasures(&self.waiting_for(&erasures, &marks, cleaned));
 
         if leads {
+            // Store the erasures that the bucket lacks.
             self.tier.store_rules(&self.shard)?;
             self.take_clean_point(&marks, cleaned)?;
         }
@@ -96,6 +91,8 @@ impl Worker {
         }
     }
 
+    /// A restore or a recovery begins a new cluster, with its own directory below the same URL. A cluster never changes
+    /// the directory of another one, which may still be running. So this reports each such directory as out of reach.
     fn report_other_clusters(&mut self, last_erasure: Lsn) -> Result<(), TierError> {
         if self.tier.shard != MAIN || last_erasure <= self.erased.other_clusters {
             return Ok(());
@@ -135,6 +132,7 @@ impl Worker {
             return reason.to_owned();
         };
 
+        // The owners are the members that publish a list of the chunks that they use.
         if let Some(node) = self.owners().into_iter().find(|owner| marks.last(Fact::Released(*owner)) < erasure) {
             return format!("node {node} still refers to old objects");
         }
@@ -158,6 +156,7 @@ impl Worker {
 
         let marked = marks.last_clean(|_| true);
         let later = erasures.iter().map(|erasure| erasure.lsn).filter(|lsn| *lsn > marked);
+        // `erased_to` is the last erasure that is done in this member's own files.
         let is_cleaned = |lsn: &Lsn| *lsn <= self.shard.erased_to() && !waits_for(&self.main, *lsn, &is_stored);
         later.take_while(is_cleaned).last().unwrap_or(marked)
     }
@@ -176,10 +175,14 @@ impl Worker {
         // `known` is the last erasure for which no new point is needed: this process has taken one, or the bucket has
         // one and this member has released its old chunks.
         let known = self.erased.own_point.max(marked.min(released));
+        // A point of shard 0 contains the state of the views, so it must wait until the tier has access to them.
         if cleaned <= known || (self.tier.shard == MAIN && self.tier.views.get().is_none()) {
             return Ok(());
         }
 
+        // The other shards (*data shards*) go first, because a point of shard 0 needs theirs. `at` is the LSN of a data
+        // shard that shard 0 has reached, and `point.entry.1` is the last LSN in a point. So an erasure counts only if
+        // each data shard has a clean point at or before `at`.
         for (shard, at) in positions_of(&self.shard) {
             cleaned = cleaned.min(self.marks_of(shard)?.last_clean(|point| point.entry.1 <= at));
         }
@@ -213,7 +216,7 @@ impl Worker {
     }
 
     /// Deletes the restore points before the clean one, if the erasure was given `--now`. Otherwise they expire with
-    /// the restore window.
+    /// the *restore window*, the time for which restore points are kept.
     fn end_earlier_points(&self, erasures: &Erasures, marks: &Marks) -> Result<(), TierError> {
         let urgent = last_urgent(erasures, marks.last_clean(|_| true));
         match marks.clean_points().find(|(erasure, _)| *erasure >= urgent) {

@@ -60,7 +60,8 @@ impl ConnectorOptions {
         Ok(resolved)
     }
 
-    /// Hides the secrets that [`Self::resolve`] has found, and shortens the addresses.
+    /// Replaces each secret that [`Self::resolve`] has found by the text that may be shown. For an address, that is the
+    /// shortened form from `hidden_parts`.
     pub fn redact(&self, message: &str) -> String {
         self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| message.replace(secret, shown))
     }

@@ -2,8 +2,9 @@
 //! `order_items` both give `order_items`, and Kafka takes `.` and `_` as equal.
 //!
 //! The *plain* name is the option `topic` with `_` for each character that a topic cannot have. If the plain names of
-//! several tables collide, all but their holder get a suffix that depends only on the table's name. That is its
-//! first name, so a rename changes no topic. A new table with the first name of a renamed one gets a suffix too.
+//! several tables collide, all but their holder get a suffix that depends only on the table's *first name*, the name
+//! that it had when the source first saw it. So a rename changes no topic. A new table with the first name of a renamed
+//! one gets a suffix too.
 //!
 //! Invariant: once a table has a topic, no other table changes its name.
 //!

@@ -1,10 +1,9 @@
-//! Maintains `GROUP BY` and `DISTINCT` without storing the input rows, for the aggregate calls from which a row can be
-//! retracted.
+//! Maintains `GROUP BY` and `DISTINCT` incrementally, for the aggregate calls from which a row can be retracted.
 //!
 //! Counts and sums keep totals for each group, and add or subtract each row. `min` and `max` keep all values of a group
 //! sorted, so that the next one is known when the extreme is deleted. If the input only appends, they keep just the
 //! extreme. Percentiles and distinct counts keep their values in the same way, and user-defined aggregates (*folds*)
-//! have their own state.
+//! have their own state, which can include the input rows.
 //!
 //! A *step* is one update of the view. Its input is changed rows with *weights*: +1 inserts a row, and -1 retracts it.
 //! The step first adds up this input for each group. For each changed group, it then retracts the old result row and

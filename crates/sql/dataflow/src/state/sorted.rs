@@ -134,8 +134,8 @@ impl Sorted {
             let child = self.page(key, id)?.child(at);
             self.renew_in(key, child, from, end)?;
 
-            // The first child gets an empty bound. Its bound is never compared, so a later call for the range of that
-            // row would not find a copy there.
+            // The first child gets an empty bound. Searches never compare the bound of the first child. If it were a
+            // copy of a row, a later call that must remove the copies of that row would miss it.
             let mut first = Vec::new();
             if at > 0 {
                 self.ascend_in(key, child, &[], &mut |stored| {

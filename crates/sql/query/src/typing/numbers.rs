@@ -128,7 +128,8 @@ pub(super) fn number_types(operands: &mut [Operand<'_>]) -> Result<Option<Vec<Da
     Ok(Some(numbers))
 }
 
-/// The type that holds the values of all `kinds`. With `keeps_scale`, it also writes them with their own scales.
+/// The type that holds the values of all `kinds`. With `keeps_scale`, each value also keeps its number of digits after
+/// the decimal point when it is printed.
 pub(super) fn common(kinds: &[DataType], keeps_scale: bool) -> DataType {
     match kinds.iter().filter_map(class).max() {
         Some(Class::Double) => Float64,
@@ -176,6 +177,7 @@ pub(super) fn needs_own_cast(from: &DataType, to: &DataType) -> bool {
     match (element(from), element(to)) {
         (Null, _) => false,
         (from, to) if *from == NUMERIC || *to == NUMERIC => true,
+        // A `Float64` preserves up to 15 decimal digits.
         (Decimal128(..=15, _), Float64) => false,
         (Float64, Float32) => true,
         (from, to) if from.is_decimal() && class(to).is_some() || to.is_decimal() => {

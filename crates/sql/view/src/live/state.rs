@@ -1,16 +1,13 @@
-//! The state of an open table or view: its operators (the *dataflow*), the key-value store that has all its data, and
-//! whether that store is up to date.
+//! Tracks which changes of an open table or view (a *relation*) are not on disk yet, and how soon they must be stored.
 //!
-//! `advance.rs` runs the operators through this type, and `store.rs` takes checkpoints and frees memory through it.
-//! `Unstored` says how urgent the next checkpoint is. Changes that the log can produce again may wait for the usual
-//! interval. Changes whose input is gone must be stored at once.
+//! Suppose that a view counts the orders of each shop. Writing the counts to disk after each order would be slow, so
+//! they change in memory, and a *checkpoint* stores them from time to time. After a crash, the view reads the later
+//! orders from the log again. But if the log has deleted those orders, memory has the only copy of their effect, and
+//! the checkpoint must be taken at once.
 //!
-//! A table has no operators with state. It keeps the last record of each key (`LastRecords`) instead.
-//!
-//! `RunContext` has the plan (`compiled`), the options and the client of the log (`shard`). The `RunError` tells the
-//! runner how to continue: `Rebuild` discards the state if the log can produce it again, `Blocked` retries after a
-//! pause, and `Stalled` stops the relation. A *cut* says where each partition ended at one LSN. The *scrub* is the
-//! background check of stored files.
+//! `LiveState` holds the relation's operators (the *dataflow*) and its key-value store, and records in `Unstored` which
+//! of these cases applies. `advance.rs` uses it to run each *step*, one atomic update of the relation. `store.rs` uses
+//! it to take checkpoints and to free memory.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,15 +25,18 @@ use crate::run_context::RunContext;
 use crate::run_error::{RunError, relation_failed, state_failed, step_failed};
 use crate::state_dir::mark_checkpointed;
 
-/// A relation with readers takes a checkpoint within this many entries of a change. After a restart, the log knows the
-/// cuts of about twice as many entries, so the relation can repeat its steps exactly.
+/// A reader, such as a sink, can still need a relation's changes after a restart. The relation can produce the same
+/// changes again only if the log knows where each partition ended at those LSNs, and it knows that for about twice this
+/// many entries. So a relation that keeps changes for readers takes a checkpoint within this many entries of a change.
 const UNSTORED_LSNS_MAX: u64 = 8192;
 
 pub(super) struct LiveState<'a> {
+    /// Has the plan (`compiled`), the options and the client of the log (`shard`).
     context: &'a RunContext,
     tables: Tables,
     dataflow: Dataflow,
-    /// For a table, the last records of its only input.
+    /// A table has no operators with state. It keeps the last records of each key of its only input instead, to compute
+    /// how a new record changes its rows.
     records: Option<Arc<Mutex<LastRecords>>>,
     /// Whether the dataflow has run a step since its state was empty.
     has_stepped: bool,
@@ -57,6 +57,8 @@ pub(super) enum Unstored {
 }
 
 impl<'a> LiveState<'a> {
+    /// The error tells the runner how to continue: `Rebuild` discards the state if the log can produce it again, and
+    /// `Stalled` stops the relation.
     pub fn open(
         context: &'a RunContext,
         tables: Tables,
@@ -66,6 +68,7 @@ impl<'a> LiveState<'a> {
         // The dataflow of a table has no state. Its stored layout would have the names of the columns, which can change.
         let state =
             if context.shared.is_table { StateTables::in_memory() } else { StateTables::stored(tables.clone()) };
+        // Many rows can expire at the same time. Limit how many of them an operator outputs in one step.
         let state = state.with_due_rows_max(context.options.chunk_records);
         let mut dataflow = context.compiled.dataflow(state).map_err(|error| match error {
             CompileError::StateOfAnotherPlan => RunError::Rebuild(error.to_string()),
@@ -105,6 +108,7 @@ impl<'a> LiveState<'a> {
         self.has_stepped
     }
 
+    /// Remembers `lsn` as the start of the unstored changes, if there are none yet. [`Self::step`] runs the operators.
     pub fn begin_step(&mut self, lsn: Lsn) {
         if self.unstored == Unstored::Nothing {
             self.unstored_from = lsn;
@@ -113,7 +117,7 @@ impl<'a> LiveState<'a> {
 
     /// Runs the operators, and returns the changes of the result.
     pub fn step(&mut self, inputs: Vec<(SourceId, Input)>) -> Result<ZBatch, RunError> {
-        // The output of a table is no larger than its input, so a table is never the cause of a shortage.
+        // The output of a table is no larger than its input, so a table is never the cause of a memory shortage.
         let changes = if self.context.shared.is_table {
             self.dataflow.step(inputs)
         } else {
@@ -125,14 +129,16 @@ impl<'a> LiveState<'a> {
         Ok(changes)
     }
 
-    /// The failures of the last step. Insertions come first, so that their count is negative only if it stays so.
+    /// How the last step has changed the set of rows that the query cannot compute. A positive weight adds a failure,
+    /// and a negative one removes it. Additions come first, so that a running count is negative only if the final count
+    /// is.
     pub fn take_failures(&mut self) -> Vec<Failure> {
         let mut failures = self.dataflow.take_failures();
         failures.sort_by_key(|failure| failure.weight < 0);
         failures
     }
 
-    /// The records of the last run that have not replaced the row of their key, because a record with that key in
+    /// The records of the last step that have not replaced the row of their key, because a record with that key in
     /// another partition counts as later.
     pub fn take_outranked(&self) -> Result<Vec<(SourceId, KeyedChange)>, RunError> {
         let Some(table) = &self.records else {
@@ -142,7 +148,8 @@ impl<'a> LiveState<'a> {
         Ok(changes.into_iter().map(|change| (SourceId(0), change)).collect())
     }
 
-    /// The first value of the clock at which a row enters or leaves.
+    /// The earliest time at which a row enters or leaves the result without new input, for example because it becomes
+    /// too old for a filter on the current time.
     pub fn due(&self) -> Option<TimestampMs> {
         Some(TimestampMs(self.dataflow.due_us()?.checked_add(999)?.div_euclid(1000)))
     }
@@ -179,6 +186,7 @@ impl<'a> LiveState<'a> {
         let is_final = |offset: i64, time_ms: i64| partition.is_final(offset, time_ms);
         if let Some(records) = &self.records {
             let mut records = records.lock();
+            // A transaction with an earlier snapshot must not conclude that a forgotten key had no row.
             records.forgotten_at = self.context.shard.applied();
             records.forget(partition.index, partition.start, &is_final).map_err(relation_failed)?;
         } else {
@@ -187,7 +195,7 @@ impl<'a> LiveState<'a> {
         Ok(())
     }
 
-    /// Fails with `Rebuild` if a query or the scrub has found damage.
+    /// Fails with `Rebuild` if a query or the background check of stored files has found damage.
     pub fn check_damage(&self) -> Result<(), RunError> {
         self.tables
             .damage()
@@ -238,7 +246,8 @@ impl<'a> LiveState<'a> {
         self.records.iter().for_each(|records| records.lock().evict());
     }
 
-    /// The caller must pass `batch` to [`Self::commit`], or drop this value.
+    /// The caller must pass `batch` to [`Self::commit`], or drop this value. After the error `Blocked`, the runner
+    /// retries after a pause.
     pub fn commit_into(&mut self, batch: &mut TablesBatch) -> Result<(), RunError> {
         let written = self.dataflow.commit_into(batch);
         written.map_err(|error| RunError::Blocked(format!("the state can't be stored: {error}")))?;

@@ -1,24 +1,13 @@
-//! Gives a stored table other columns without writing its rows, so that the cost of a migration does not depend on the
-//! size of the table.
+//! Changes the columns of a stored table without writing its rows again.
 //!
-//! After `ALTER TABLE orders ADD coupon text`, the table closes, and opens again with its new definition. Its rows, their
-//! changes and the entries of its indexes have the same bytes as before, so only what describes them is replaced. If any
-//! row would change, `rewrite.rs` writes the table again instead.
+//! Suppose that `orders` has a billion rows, and a user runs `ALTER TABLE orders ADD coupon text`. Writing all rows
+//! again would take a long time, and is usually not needed. The table closes, and opens with its new definition. Its
+//! rows and the entries of its indexes keep their bytes, and only what describes them is replaced.
 //!
-//! `TableIdentity` is stored with the rows, and has the statement from which they were made. A *decoding* is a hash of
-//! how a version of the table turns records into rows; sinks compare it. A column gets a new *history* id if the
-//! earlier changes lack its values. `RunError::Rewrite` writes the rows again from the stored records, and `Rebuild`
-//! from the topic.
-//!
-//! `RunContext` (`run_context.rs`) has what the table's job was started with: the new definition in `compiled.table()`,
-//! and its `CREATE TABLE` text in `definition.select`. `Tables` is the table's key-value store, and its *checkpoint* is
-//! the state that was last written there. `ColumnChanges` has, for each new column, its earlier position or `None`.
-//! `StoredTable` (`table.rs`) is the table's part of the published state. Its `has_had_unread_values` means that a
-//! record has had an undeclared field or an invalid value, so that other columns could make another row from it.
-//!
-//! A column is *captured* if a source copies it from another database. `identity.dropped_values` starts the removal of
-//! a dropped column's values in the background, and `forgotten_fields` remembers which captured columns have lost their
-//! values in that way.
+//! However, a table makes its rows from the records of a topic, and an old record can already have a field `coupon`
+//! that no column has read. Its row would then change. So the migration may have to decode the stored records with
+//! unread fields, which takes time in proportion to their number. If any row would change, `rewrite.rs` writes the
+//! table again instead.
 
 use std::sync::Arc;
 
@@ -37,14 +26,19 @@ use crate::index::migrate_indexes;
 use crate::run_context::RunContext;
 use crate::run_error::{RunError, relation_failed, state_failed};
 
-/// A sink that is behind by more migrations loads the table again.
+/// A *decoding* is a hash of how a version of the table turns records into rows. Sinks compare it. A sink that is
+/// behind by more migrations than this loads the table again.
 const EARLIER_DECODINGS_MAX: usize = 32;
 
 impl RunContext {
-    /// Makes the checkpoint of a table, which is at `lsn`, fit its definition. Does nothing for a view.
+    /// Makes the checkpoint of a table, which is at `lsn`, fit its definition. The *checkpoint* is the state that was
+    /// last written to `tables`, the table's key-value store. `meta` has its `TableIdentity`, with the statement from
+    /// which the rows were made. Does nothing for a view.
     ///
-    /// Fails with `Rewrite` if its rows must be written again.
+    /// Fails with `Rewrite` if its rows must be written again from the stored records, and with `Rebuild` if they must
+    /// be built from the topic.
     pub fn migrate_table(&self, tables: &Tables, meta: &KvTable, lsn: Lsn) -> Result<(), RunError> {
+        // The table's job was started with the new definition. `definition.select` is its `CREATE TABLE` text.
         let Some(new) = self.compiled.table() else { return Ok(()) };
         let statement = &self.definition.select;
         let stored = TableIdentity::read(meta)?.filter(|identity| !identity.decodes_like(statement, new));
@@ -62,6 +56,8 @@ impl RunContext {
         let changes = ColumnChanges::between(&old, new).ok_or(RunError::Rewrite)?;
         self.require_same_rows(new, &identity, tables, &changes)?;
 
+        // A table keeps its recent row changes for readers such as sinks. Those changes lack the values of an added
+        // column, which has no earlier position. A new *history* id for the column shows that.
         let history = |position: &Option<usize>| position.map_or_else(new_history, |at| identity.column_histories[at]);
         identity.column_histories = changes.earlier_positions.iter().map(history).collect();
         identity.statement.clone_from(statement);
@@ -69,6 +65,7 @@ impl RunContext {
         identity.earlier_decodings.insert(0, (decoding_of(&old), lsn));
         identity.earlier_decodings.truncate(EARLIER_DECODINGS_MAX);
         if !changes.dropped.is_empty() {
+            // Start to remove the dropped values in the background, and remember which captured columns lose them.
             identity.dropped_values = Some(DroppedValues::default());
             let dropped = old.columns.iter().filter(|column| changes.dropped.contains(&column.id));
             identity.forgotten_fields.extend(dropped.filter_map(captured_field));
@@ -77,12 +74,14 @@ impl RunContext {
         let mut batch = TablesBatch::default();
         batch.put(meta, IDENTITY, identity.encode()).map_err(state_failed)?;
         migrate_indexes(tables, &old, new, &mut batch)?;
+        // *Chunks* are the columnar copies of the rows in the column cache.
         migrate_chunks(self, [&old, new], &changes, meta, &mut batch)?;
         tables.commit(batch, true).map_err(state_failed)
     }
 
     /// After a restart, a table can run with an earlier definition than that of its stored rows. It must not take its
-    /// later columns for dropped ones.
+    /// later columns for dropped ones, so this fails with `Reopen`, which opens the last checkpoint again. Tables are
+    /// compared by how they decode records, and not by name, because names do not affect the rows.
     fn require_latest_definition(&self, table: &TableDefinition, stored_at: Lsn) -> Result<(), RunError> {
         let is_applied = stored_at <= self.shard.applied();
         let definitions = self.shared.definitions.current();
@@ -114,6 +113,7 @@ impl StoredTable {
     /// Adapts this value for a read-only copy of the table, which serves queries while it opens with the definition
     /// `new`. `None` if a stored record can make another row with those columns.
     pub fn for_next_run(self, new: &TableDefinition, shard: &ShardClient) -> Option<Self> {
+        // `has_had_unread_values` means that a record has had an undeclared field or an invalid value.
         let topic = shard.catalog().topic(&new.topic)?.id;
         if topic != self.identity.topic || self.has_had_unread_values || self.identity.has_forgotten_column_of(new) {
             return None;
@@ -131,6 +131,7 @@ impl TableIdentity {
     }
 }
 
+/// A column is *captured* if a source copies it from another database.
 fn captured_field(column: &Column) -> Option<ColumnId> {
     if let ColumnOrigin::Captured(field) = column.origin { Some(field) } else { None }
 }

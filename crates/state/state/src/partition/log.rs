@@ -1,4 +1,5 @@
-//! `PartitionLog`, the side of a partition that readers share. Only apply changes it (`decide.rs`).
+//! `PartitionLog`, the side of a partition that readers share. Apply, which executes committed log entries, changes it
+//! (`decide.rs`). The flusher also does, but only to drop the batches that it has written.
 //!
 //! It has the start and end offsets, the aborted transactions, and the *tail*: the newest batches, which are not in a
 //! segment file yet. A consumer that keeps up reads only from the tail, and waits here for the next append. When a
@@ -19,7 +20,7 @@ use crate::partition::abort_index::{AbortedIndex, AbortedTransaction};
 use crate::partition::idempotent_producer::ProducerWindow;
 use crate::partition::spread::Placement;
 
-/// Start, end and in-memory tail of a partition. One writer (apply), many readers.
+/// Start, end and in-memory tail of a partition. Apply and the flusher write it, and many readers share it.
 #[derive(Debug)]
 pub struct PartitionLog {
     pub id: PartitionId,
@@ -125,9 +126,9 @@ impl PartitionLog {
         self.look(|tail| if tail.aborted.is_empty() { Vec::new() } else { tail.aborted.overlapping(offsets) })
     }
 
-    /// The outcome of `producer`'s transactional record at `offset`, which must not be below the partition's start.
-    /// Used by rewrites: aborted records may be removed, and open ones may neither be removed nor supersede others.
-    /// Everything below `Tail::stable` is decided. Do not call this for non-transactional records.
+    /// The outcome of `producer`'s transactional record at `offset`, which must not be below the partition's start. For
+    /// example, compaction needs it: aborted records may be removed, and open ones may neither be removed nor supersede
+    /// others. Everything below `Tail::stable` is decided. Do not call this for non-transactional records.
     pub fn fate(&self, producer: ProducerId, offset: Offset) -> TransactionOutcome {
         self.look(|tail| {
             if tail.aborted.of_record(producer, offset).is_some() {

@@ -1,7 +1,8 @@
-//! Stores and reads the grants of `ALTER DEFAULT PRIVILEGES`, which a role's future objects get when they are created.
+//! Reads the grants of `ALTER DEFAULT PRIVILEGES`, which a role's future objects get when they are created.
 //!
 //! The log has no special record for them. Each is a property (a key with a value) of the definition of a schema, and
-//! this file has the format of these keys. `execute/grant/defaults.rs` executes the statement.
+//! this file has the format of these keys. Grants for all schemas are properties of the schema `public`.
+//! `execute/grant/defaults.rs` executes the statement.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,12 @@
 //! Lets concurrent transactions replace or change different inputs of one view, without a conflict.
 //!
 //! Suppose that the view `report` reads `a` and `b`, and dbt replaces these two in separate threads. Each transaction
-//! also stores `report` again, because its input changes. The second commit would then conflict, although no statement
-//! has named `report`.
+//! also writes the definition of `report` to the log again, because its input changes. The second commit would then
+//! conflict, although no statement has named `report`.
 //!
 //! So the commits of a member that affect the same dependents take turns. Each first repeats its changes on the current
-//! definitions, like a rebase in git. Apply still refuses a commit whose definitions have changed after that.
+//! definitions, like a rebase in git. The log's state machine still refuses a commit whose definitions have changed
+//! after that.
 //!
 //! Each [`Pending`] is the change of one statement, with the *draft* after it: the transaction's private copy of the
 //! catalog. The `base` of a draft is the catalog from which it was copied.

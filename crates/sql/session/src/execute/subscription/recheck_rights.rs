@@ -42,8 +42,9 @@ pub(super) struct Guard {
     /// What the query names. The user must be allowed to read it.
     reads: Vec<Readable>,
     view_inputs: Vec<Readable>,
-    /// Whether the client has asked for `RESUME`, so that the subscription can be planned and started again. If so, any
-    /// changed definition fails the check, and the new one is then used.
+    /// Whether the client has asked for `RESUME`, so that the subscription can be planned and started again. If so, a
+    /// changed table or plain view fails the check, and the new definition is then used. A replaced materialized view
+    /// still passes.
     is_resumable: bool,
     /// The state that has passed the last check.
     checked: (Weak<SqlCatalog>, Weak<AccessState>, Weak<Catalog>),
@@ -172,15 +173,16 @@ impl Guard {
         let Some(new) = current.by_id(old.id).filter(|new| new.altered != old.altered) else { return false };
         let Some(table) = old.table().ok().filter(|table| !table.is_keyed()) else { return false };
 
-        // TRUNCATE stores the definition again and trims the topic. After a further change, only the trim shows it.
+        // TRUNCATE writes the unchanged definition to the log again, and trims the topic. After a further change, only
+        // the trim shows it.
         let is_stored_again = old.name == new.name && old.text == new.text;
         let shard = &self.privileges.shared.shard;
         let own_topic = topics.topic(&table.topic).filter(|_| table.own_topic.is_some());
         is_stored_again || own_topic.is_some_and(|topic| shard.topic_history(topic.id).trimmed > old.altered)
     }
 
-    /// Whether the subscription continues with `new`, a later version of the table `old`. Its inputs then end it if they
-    /// lose a column that it reads.
+    /// Whether the subscription continues with `new`, a later version of the table `old`. If so, the subscription still
+    /// ends when the table loses a column that it reads.
     fn follows_table(&self, old: &TableDefinition, new: &TableDefinition) -> bool {
         match self.is_resumable {
             true => old == new,
@@ -188,9 +190,10 @@ impl Guard {
         }
     }
 
-    /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, it would take its
-    /// rows from other records than the table. For a *captured* table, which a source copies from another database, the
-    /// plan can also contain how a column is compared, such as the order of the labels of an enum.
+    /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, the subscription
+    /// and the table would disagree on which records are valid rows. For a *captured* table, which a source copies from
+    /// another database, the plan can also contain how a column is compared, such as the order of the labels of an
+    /// enum.
     fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
         let old = self.committed.get(name).filter(|old| old.kind == DefinitionKind::Table);
         let is_captured = old.is_some_and(|old| old.captured().is_some());
