@@ -39,7 +39,7 @@
 //! - The lists of rules: `optimize` and `physical`.
 //! - For all stages: `build` creates syntax trees, `walk` traverses trees and plans, and `error` converts DataFusion's
 //!   errors.
-//! - The expected results of functions, operators and casts: `tests/answers.rs`.
+//! - The expected results of functions, operators and casts: `src/tests/answers.rs`.
 //!
 //! `docs/design/queries.md` explains the design.
 

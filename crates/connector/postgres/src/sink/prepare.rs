@@ -5,7 +5,7 @@
 //! need a migration.
 //!
 //! A table is *provisional* if its old rows have prevented a part of its migration. The migration runs again after the
-//! sink has sent all rows anew. `enforcement` says whether the sink bypasses triggers and foreign keys.
+//! sink has sent all rows again. `enforcement` says whether the sink bypasses triggers and foreign keys.
 //!
 //! A `TargetSpec` describes one table that the sink writes, and a `Definition` is what PostgreSQL's catalog has for it.
 //! A *migration* alters an existing table to fit the columns of the input. `positions` is the table in which the target

@@ -44,7 +44,7 @@ pub(crate) async fn execute_role(session: &mut SessionState, statement: &RoleSta
     }
 }
 
-/// `CREATE ROLE IF NOT EXISTS`, which is the form that a dump uses. The notices tell whoever restores the dump which
+/// `CREATE ROLE IF NOT EXISTS`, which is the form that a dump uses. The notices tell the user who restores it which
 /// users do not have their former passwords.
 async fn create_missing_role(
     session: &mut SessionState,
