@@ -4,7 +4,7 @@
 //! Each LSN is given as a *cut*: the end of the partition and its open transactions. The result is not just a range of
 //! offsets. It omits markers and aborted or open transactions, and includes the earlier records of a transaction that
 //! has committed between the two cuts. Erased data is omitted at every cut. If retention or compaction has removed
-//! needed records, the reader is told so.
+//! needed records, the reader learns of the loss.
 //!
 //! The reader also counts the *missed* offsets, whose records were removed before it reached them. Members compare
 //! these counts to see whether their views have had the same input.

@@ -14,7 +14,7 @@
 //!
 //! A `Seq` is the number of a record in the WAL, and a segment is known by that of its first record, `first_seq`. A
 //! segment is *purged* when a checkpoint has made its entries unnecessary. To *poison* the log is to fail all further
-//! writes. The `Syncer` runs the fsyncs, and is told about removed files so that it no longer syncs them.
+//! writes. The `Syncer` runs the fsyncs, and learns of removed files, so that it no longer syncs them.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;

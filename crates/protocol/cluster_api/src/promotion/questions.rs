@@ -1,6 +1,6 @@
 //! The requests between members about a *promotion*, in which a standby takes over after the primary region is lost.
 //!
-//! Before it, the standbys are asked how much of the log they have, and one is told to begin. Afterwards, a returning
+//! Before it, the standbys are asked how much of the log they have, and one gets the request to begin. Afterwards, a returning
 //! member of the old region asks what the promotion has kept, so that it can save its lost writes, and delivers the
 //! erasures that were lost. The tags are part of the protocol between members.
 //!

@@ -152,7 +152,7 @@ fn describe(
     topic: &Topic,
     with_operations: bool,
 ) -> MetadataResponseTopic {
-    // KafkaJS loses records if its partitions have several leaders, so it is told that one member leads all of them.
+    // KafkaJS loses records if its partitions have several leaders, so its metadata says that one member leads all of them.
     let has_single_leader = sees_single_leader(broker.shards.of_whole_request(), caller, ApiKey::Metadata);
     let partition = |id: PartitionId| {
         // *Standbys*, the members in a second region, are listed as replicas, because the Java client fetches only from

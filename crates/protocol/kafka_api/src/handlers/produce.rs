@@ -14,7 +14,7 @@
 //! Kafka, a partition that fails validation does not affect the others.
 //!
 //! The *main shard* is the log that all members have. Its leader can also write the batches of spread partitions
-//! *inline*, in its own entries. That is used for the HTTP API, and for KafkaJS, which is told that one member leads
+//! *inline*, in its own entries. That is used for the HTTP API, and for KafkaJS, whose metadata says that one member leads
 //! all partitions. A *slot* is one partition of a request, and a *part* is the share of its commands that goes into one
 //! entry.
 //!

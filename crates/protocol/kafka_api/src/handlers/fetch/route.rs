@@ -5,7 +5,7 @@
 //! leader.
 //!
 //! A partition is *spread* if a *data shard*, a Raft group on three members, stores its records. All others are in the
-//! *main shard*, which every member has. KafkaJS loses records with several leaders, so it is told that the leader of
+//! *main shard*, which every member has. KafkaJS loses records with several leaders, so its metadata says that the leader of
 //! the main shard leads everything. That member then *relays* its reads of spread partitions. A *standby* is a member
 //! in a second region, which serves reads by itself when it has lost the leader.
 
