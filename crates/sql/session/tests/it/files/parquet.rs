@@ -233,3 +233,28 @@ async fn a_damaged_file_gives_rows_or_an_error_that_names_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_page_with_a_wrong_checksum_is_refused() {
+    let mut lake = Lake::start().await;
+    // The parquet crate writes no checksums. PyArrow has written this file with `write_page_checksum=True`. Its only
+    // value is the integer with the bytes `AAAA`.
+    let file = |value: &[u8]| {
+        let before =
+            b"PAR1\x15\x06\x15\x0c\x15\x0c\x15\xea\xfb\x9f\xb2\x0fL\x15\x02\x15\x00\x15\x02\x15\x00\x15\x04\x15\x00\
+            \x12\x1c\x00\x00\x00\x02\x01";
+        let footer = b"\x15\x04\x19,5\x00\x18\x06schema\x15\x02\x00\x15\x02%\x02\x18\x01n\x00\x16\x02\x19\x1c\x19\x1c&\x00\
+            \x1c\x15\x02\x19%\x06\x00\x19\x18\x01n\x15\x00\x16\x02\x16H\x16H&\x08I\x1c\x15\x00\x15\x00\x15\x02\x00<)\x06\
+            \x19&\x00\x02\x00\x00\x00\x16H\x16\x02&\x08\x16H\x00( parquet-cpp-arrow version 27.0.0\x19\x1c\x1c\x00\x00\x00\
+            z\x00\x00\x00PAR1";
+        [&before[..], value, &footer[..]].concat()
+    };
+    let query = "SELECT n FROM read_parquet('a.parquet')";
+
+    lake.put("a.parquet", file(b"AAAA"));
+    assert_eq!(lake.client.rows(query).await, ["1094795585"]);
+
+    lake.put("a.parquet", file(b"AABA"));
+    let error = lake.client.error(query).await;
+    assert!(error.message.contains("a.parquet") && error.message.contains("checksum"), "{error:?}");
+}
