@@ -17,7 +17,7 @@ use daybook_text::sqlstate;
 use super::bucket::Bucket;
 use super::directory::Directory;
 use super::failure::with_path;
-use super::store::{Found, Store};
+use super::store::{Found, Store, part_of_table};
 use super::wildcards::{NAMES_MAX, Pattern, SINK_DIRECTORY, has_wildcards};
 use crate::{FileOptions, FileUser};
 
@@ -52,6 +52,9 @@ pub(super) struct FileLocation {
     /// allow only one of these, as `data/*` does for the path `data`.
     may_be_file: bool,
     may_be_directory: bool,
+    /// The directories above the path, or above its first wildcard, in which the user may read all files. Each is empty,
+    /// or ends with `/`.
+    readable_parents: Vec<String>,
 }
 
 impl FileLocation {
@@ -75,14 +78,15 @@ impl FileLocation {
         // A connection can allow a local path either relative to `sinks.directory` or as an absolute path.
         let (path, url_prefix, absolute_prefix) = split(written, options)?;
         check_names(written, path, access)?;
-        let check = |suffix: &str| {
+        let check = |path: &str, suffix: &str| {
             let Some(connection) = connection else { return Ok(()) };
             let check_form = |prefix: &str| access.check(connection, &format!("{prefix}{path}{suffix}"));
             check_form(&url_prefix).or_else(|denied| check_form(&absolute_prefix).map_err(|_| denied))
         };
-        let may_be_directory =
-            access == Access::Read && !has_wildcards(path) && check(if path.is_empty() { "*" } else { "/*" }).is_ok();
-        let as_file = check("");
+        let may_be_directory = access == Access::Read
+            && !has_wildcards(path)
+            && check(path, if path.is_empty() { "*" } else { "/*" }).is_ok();
+        let as_file = check(path, "");
         let may_be_file = as_file.is_ok() && !path.is_empty();
         if !may_be_directory {
             as_file?;
@@ -91,11 +95,15 @@ impl FileLocation {
             refuse_files_of_sink(user, &url_prefix, path)?;
         }
 
+        let base = Pattern::new(path).base;
+        let parents = std::iter::once("").chain(base.match_indices('/').map(|(slash, _)| &base[..=slash]));
+        let readable_parents = parents.filter(|parent| check(parent, "*").is_ok()).map(str::to_owned).collect();
+
         let store: Box<dyn Store> = match Provider::of_url(&url_prefix) {
             Some(_) => Box::new(connect(&url_prefix, connection, options)?),
             None => Box::new(open_directory(options, access)?),
         };
-        Ok(Self { store, path: path.to_owned(), url_prefix, may_be_file, may_be_directory })
+        Ok(Self { store, path: path.to_owned(), url_prefix, may_be_file, may_be_directory, readable_parents })
     }
 
     /// The name of a file of this store in messages and results.
@@ -129,6 +137,19 @@ impl FileLocation {
         }
         files.sort_by(|left, right| left.path.cmp(&right.path));
         Ok(files)
+    }
+
+    /// Fails if the path is inside an Iceberg or Delta Lake table, as `orders/data` is. [`Self::files`] finds only the
+    /// tables that are at the path or below it.
+    pub fn refuse_part_of_table(&self) -> Result<(), SqlError> {
+        with_path("read", &self.shown(&self.path), || {
+            for parent in &self.readable_parents {
+                if self.store.is_table(parent)? {
+                    return Err(part_of_table().into());
+                }
+            }
+            Ok(())
+        })
     }
 }
 

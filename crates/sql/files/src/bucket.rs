@@ -21,7 +21,10 @@ use futures::TryStreamExt;
 use tokio::runtime::Handle;
 
 use super::failure::running;
-use super::store::{Found, NewFile, OpenFile, Store, add_found, changed, refuse_files_of_table, table_of_metadata};
+use super::store::{
+    DELTA_DIRECTORY, Found, ICEBERG_DIRECTORY, NewFile, OpenFile, Store, add_found, changed, refuse_files_of_table,
+    table_of_metadata,
+};
 use super::wildcards::Pattern;
 
 /// How often a waiting request checks for an interruption.
@@ -119,6 +122,20 @@ impl Store for Bucket {
         Ok(files)
     }
 
+    fn is_table(&self, directory: &str) -> io::Result<bool> {
+        for name in [DELTA_DIRECTORY, ICEBERG_DIRECTORY] {
+            // The directory of the tier can have such a name.
+            let Ok(key) = self.key(&format!("{directory}{name}/")) else { continue };
+            let mut objects = self.objects.list(Some(&key));
+            while let Some(object) = self.wait(async { objects.try_next().await.or_else(none_if_denied) })? {
+                if table_of_metadata(object.location.as_ref()) == Some(directory) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     fn open(&self, file: &Found) -> io::Result<Box<dyn OpenFile>> {
         Ok(Box::new(Object { bucket: self.clone(), key: self.key(&file.path)?, version: file.version.clone() }))
     }
@@ -182,6 +199,14 @@ impl Drop for Upload {
         if let Some(mut parts) = self.parts.take() {
             self.bucket.runtime.spawn(async move { parts.abort().await.is_ok() });
         }
+    }
+}
+
+/// The credentials of a connection can be limited to a part of the bucket.
+fn none_if_denied(error: object_store::Error) -> object_store::Result<Option<ObjectMeta>> {
+    match error {
+        object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => Ok(None),
+        other => Err(other),
     }
 }
 

@@ -80,6 +80,14 @@ impl Store for Directory {
         Ok(files)
     }
 
+    fn is_table(&self, directory: &str) -> io::Result<bool> {
+        let Some((directory, _)) = self.parent(directory, false)? else { return Ok(false) };
+        match has_table_metadata(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
+            answer => answer,
+        }
+    }
+
     fn open(&self, file: &Found) -> io::Result<Box<dyn OpenFile>> {
         let (directory, name) = self.parent(&file.path, false)?.ok_or_else(changed)?;
         let opened = match rustix::fs::openat(&directory, name, READ, Mode::empty()) {

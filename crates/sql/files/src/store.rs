@@ -33,6 +33,10 @@ pub(super) trait Store: Send + Sync {
     /// The matching files, in any order. Fails if the search finds that they belong to an Iceberg or Delta Lake table.
     fn list(&self, pattern: &Pattern) -> io::Result<Vec<Found>>;
 
+    /// Whether `directory`, which is empty or ends with `/`, is that of an Iceberg or Delta Lake table. Returns `false`
+    /// if the store denies the access to its metadata.
+    fn is_table(&self, directory: &str) -> io::Result<bool>;
+
     /// Opens a file for reading. If the file was changed after it was found, either this or a later read fails.
     fn open(&self, file: &Found) -> io::Result<Box<dyn OpenFile>>;
 
@@ -117,14 +121,16 @@ pub(super) fn table_of_metadata(path: &str) -> Option<&str> {
 }
 
 /// Fails if one of `files` is a Parquet file below the directory `table` of an Iceberg or Delta Lake table.
-///
-/// Such a table keeps deleted and replaced rows in its files, and only its metadata says which rows are current.
 pub(super) fn refuse_files_of_table(table: &str, files: &[Found]) -> io::Result<()> {
-    if !files.iter().any(|file| file.path.starts_with(table) && file.path.ends_with(PARQUET_SUFFIX)) {
-        return Ok(());
-    }
-    let error = SqlError::unsupported("it has files of an Iceberg or Delta Lake table, which can contain deleted rows");
-    Err(io::Error::other(error.with_hint("export the table as plain Parquet files, or name a single file")))
+    let is_of_table = |file: &Found| file.path.starts_with(table) && file.path.ends_with(PARQUET_SUFFIX);
+    if files.iter().any(is_of_table) { Err(part_of_table()) } else { Ok(()) }
+}
+
+/// An Iceberg or Delta Lake table keeps deleted and replaced rows in its files, and only its metadata says which rows
+/// are current.
+pub(super) fn part_of_table() -> io::Error {
+    let error = SqlError::unsupported("the files of an Iceberg or Delta Lake table can contain deleted rows");
+    io::Error::other(error.with_hint("export the table as plain Parquet files to another directory"))
 }
 
 pub(super) fn changed() -> io::Error {

@@ -13,7 +13,7 @@ use datafusion::common::Result;
 use datafusion::datasource::TableType;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
-use daybook_query::{FileCall, SqlError, forward_scan};
+use daybook_query::{FileCall, FileFormat, SqlError, forward_scan};
 use daybook_table::Column;
 use daybook_table::write::assign;
 use daybook_text::sqlstate;
@@ -58,6 +58,9 @@ impl FileTable {
         // This checks that the user may read the path, and opens its directory or bucket.
         let location = FileLocation::authorize(user, &call.path, options.connection.as_deref(), Access::Read)?;
         let files = location.files(options.names_in_directory())?;
+        if matches!(options.format, FileFormat::Parquet) {
+            location.refuse_part_of_table()?;
+        }
         let memory_bytes_max = user.memory_bytes_max();
 
         let mut path_texts = columns::of_paths(&location, &files, &options)?;

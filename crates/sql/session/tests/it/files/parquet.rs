@@ -55,7 +55,7 @@ async fn a_copied_table_has_the_same_values_and_types() {
 }
 
 #[tokio::test]
-async fn the_directory_of_an_iceberg_or_delta_lake_table_is_refused() {
+async fn the_files_of_an_iceberg_or_delta_lake_table_are_refused() {
     let mut lake = Lake::start().await;
     for table in ["iceberg", "delta", "plain"] {
         lake.client.done(&format!("COPY (SELECT 1 AS n) TO '{table}/data/a.parquet'")).await;
@@ -64,11 +64,11 @@ async fn the_directory_of_an_iceberg_or_delta_lake_table_is_refused() {
     lake.put("delta/_delta_log/00000.json", "{}");
     lake.put("plain/metadata/notes.json", "{}");
 
-    for path in ["iceberg", "delta", "*/data/*.parquet"] {
+    for path in ["iceberg", "delta", "*/data/*.parquet", "iceberg/data", "iceberg/data/a.parquet", "delta/data/*"] {
         let error = lake.client.error(&format!("SELECT n FROM read_parquet('{path}')")).await;
         assert_eq!(error.sqlstate, "0A000", "{path}");
     }
-    for path in ["plain", "iceberg/data/a.parquet"] {
+    for path in ["plain", "plain/data", "plain/data/a.parquet"] {
         assert_eq!(lake.client.rows(&format!("SELECT n FROM read_parquet('{path}')")).await, ["1"], "{path}");
     }
 }

@@ -72,6 +72,19 @@ async fn a_connection_reads_and_writes_its_bucket() {
     let into_tier = "COPY (SELECT 1 AS n) TO 's3://data/daybook/a.parquet' (CONNECTION lake)";
     assert!(error(&database, into_tier).await.contains("its own data"));
 
+    // Only the metadata of an Iceberg or Delta Lake table makes its files unreadable.
+    for (table, metadata) in [("iceberg", "metadata/1.metadata.json"), ("delta", "_delta_log/0.json")] {
+        let file = format!("{table}/day=1/a.parquet");
+        text(&database, &format!("COPY (SELECT 'x' AS padding) TO 's3://data/{file}' (CONNECTION lake)")).await;
+        s3.overwrite(&format!("{table}/metadata/notes.json"));
+        assert_eq!(text(&database, &read(&file)).await, "1|1");
+
+        s3.overwrite(&format!("{table}/{metadata}"));
+        for path in [table.to_owned(), format!("{table}/day=1"), format!("{table}/day=1/*"), file] {
+            assert!(error(&database, &read(&path)).await.contains("deleted rows"), "{path}");
+        }
+    }
+
     text(&database, "ALTER CONNECTION lake SET (secret_access_key = 'wrong-secret')").await;
     let denied = error(&database, &read("lake/*/*")).await;
     assert!(denied.contains("could not read") && !denied.contains("wrong-secret"), "{denied}");
