@@ -85,6 +85,8 @@ pub(crate) struct Planned {
     pub keep: bool,
     /// Whether the plan can contain the value of `now()`.
     pub reads_clock: bool,
+    /// Whether the query calls a function such as `random()`, also inside a view or a user's function.
+    pub is_volatile: bool,
     /// Whether the plan calls `set_config`.
     pub sets_config: bool,
     /// The columns that are calls of the functions for advisory locks.
@@ -229,6 +231,7 @@ pub(crate) fn plan(
         refuse_misplaced_calls(&plan)?;
         crate::plan::functions::sequences::refuse_nested_setval(&plan)?;
     }
+    let is_volatile = !keep && calls_volatile_function(&plan)?;
     let sets_config = !keep && check_calls(&plan)?;
     let lock_columns = if keep { Vec::new() } else { lock_columns(&plan)? };
 
@@ -262,12 +265,23 @@ pub(crate) fn plan(
         columns_of_views,
         keep,
         reads_clock,
+        is_volatile,
         sets_config,
         lock_columns,
         lacks_frame_offsets: !frame_parameters.is_empty(),
         is_rebuilt: names.from_log,
         locking: None,
     })
+}
+
+/// Whether `plan` or one of its subqueries calls a function that can return another value at each call.
+pub(crate) fn calls_volatile_function(plan: &LogicalPlan) -> Result<bool, SqlError> {
+    let mut is_volatile = false;
+    let visited = visit_plan_expressions(plan, &mut |_, part| {
+        is_volatile |= part.is_volatile_node();
+        Ok(TreeNodeRecursion::Continue)
+    });
+    visited.map(|_| is_volatile).map_err(to_sql_error)
 }
 
 /// The parameter types known before planning, from the client and from casts.

@@ -7,11 +7,11 @@
 
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, TableWithJoins, Value as SqlValue, With};
 use daybook_query::{SqlError, build, cut_as_of, parse_expression, parse_from_list, parse_with};
-use daybook_text::{SpannedToken, Token, TokenCursor};
+use daybook_text::TokenCursor;
 
 use super::query::QueryStatement;
 use super::write::{
-    ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Write, WriteAction, insert,
+    ConflictAction, Form, InsertSource, MergeInput, Modification, OnConflict, Overriding, Write, WriteAction, insert,
     parameters_in, parsed, until, update,
 };
 
@@ -19,8 +19,6 @@ const NEXT_CLAUSE: &[&[&str]] = &[&["WHEN", "MATCHED"], &["WHEN", "NOT", "MATCHE
 const ACTIONS: &[&[&str]] = &[&["THEN", "UPDATE"], &["THEN", "DELETE"], &["THEN", "INSERT"], &["THEN", "DO"]];
 /// The most `WHEN` clauses. Each has a query, which repeats the conditions of the earlier ones.
 const CLAUSES_MAX: usize = 32;
-/// The functions that return another value at each call.
-const VOLATILE_FUNCTIONS: [&str; 5] = ["random", "rand", "gen_random_uuid", "uuid", "nextval"];
 
 /// The rows to which a clause can apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,11 +55,9 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
     let alias = if target.accept(&["AS"]) || !target.sees(&["USING"]) { target.identifier()? } else { table.1.clone() };
     target.expect("USING")?;
     let join = Join::parse(&mut words)?;
-    let has_volatile_join = calls_volatile_function(&tokens[..tokens.len() - words.remaining().len()]);
 
     let mut writes = Vec::new();
     let mut earlier = Vec::<(Candidates, Option<Expr>)>::new();
-    let mut with_volatile_condition = Vec::new();
     while earlier.is_empty() || !words.is_end() {
         if words.sees(&["RETURNING"]) {
             return Err(SqlError::unsupported("MERGE cannot have RETURNING").with_hint("use INSERT, UPDATE or DELETE"));
@@ -71,14 +67,7 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
         }
 
         let at = words.position();
-        let head = words.remaining();
         let (candidates, own) = clause_head(&mut words)?;
-        if with_volatile_condition.contains(&candidates) {
-            return Err(repeated_volatile_call().at(at));
-        }
-        if calls_volatile_function(&head[..head.len() - words.remaining().len()]) {
-            with_volatile_condition.push(candidates);
-        }
 
         let mut conditions = Vec::new();
         for (_, condition) in earlier.iter().filter(|(other, _)| *other == candidates) {
@@ -86,6 +75,7 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
                 || SqlError::syntax("unreachable WHEN clause specified after unconditional WHEN clause").at(at);
             conditions.push(Expr::IsNotTrue(Box::new(nested(condition.clone().ok_or_else(unreachable)?))));
         }
+        let repeated_input = (!writes.is_empty()).then(|| Box::new(join.input(candidates, conditions.clone())));
         conditions.extend(own.clone());
         earlier.push((candidates, own));
 
@@ -103,6 +93,7 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
             alias: alias.clone(),
             overriding,
             is_merge: true,
+            repeated_input,
             parameters: parameters.clone(),
             ..Write::new(table.clone(), action)
         }));
@@ -113,26 +104,8 @@ pub(super) fn parse(mut words: TokenCursor<'_>) -> Result<Vec<Write>, SqlError> 
             SqlError::unsupported("a MERGE must have a clause that is not DO NOTHING").with_hint("omit the statement")
         );
     }
-    if has_volatile_join && writes.len() > 1 {
-        return Err(repeated_volatile_call());
-    }
     writes.sort_by_key(|write| matches!(write.action, WriteAction::Insert { .. }));
     Ok(writes)
-}
-
-fn calls_volatile_function(tokens: &[SpannedToken]) -> bool {
-    tokens.iter().zip(tokens.iter().skip(1)).any(|(name, next)| match (&name.token, &next.token) {
-        (Token::Word(word), Token::LParen) => VOLATILE_FUNCTIONS.contains(&word.value.to_ascii_lowercase().as_str()),
-        _ => false,
-    })
-}
-
-/// The write of each clause computes the source, the join and the conditions of the earlier clauses again. With a call such
-/// as `random()` in them, one row could be changed by two clauses, or by none.
-fn repeated_volatile_call() -> SqlError {
-    SqlError::unsupported("a MERGE with several clauses cannot choose its rows with a function such as random()")
-        .with_detail("each clause would call the function again, and get another value")
-        .with_hint("store the input with these values in a temporary table, and name that table in USING")
 }
 
 /// Reads `WHEN [NOT] MATCHED [BY SOURCE | BY TARGET] [AND condition] THEN`.
@@ -194,11 +167,8 @@ impl Join {
             return Err(SqlError::syntax("the UPDATE of a MERGE has neither FROM nor WHERE").at(at));
         }
 
-        let (from, joined) = match candidates {
-            Candidates::Matched => (self.source.clone(), self.condition.clone()),
-            _ => (Vec::new(), self.is_absent_from(&self.source)),
-        };
-        Ok(WriteAction::Modify(Modification { from, condition: Some(Box::new(all_of(joined, conditions))), ..written }))
+        let MergeInput { from, condition } = self.input(candidates, conditions);
+        Ok(WriteAction::Modify(Modification { from, condition: Some(Box::new(condition)), ..written }))
     }
 
     fn insertion(
@@ -236,9 +206,19 @@ impl Join {
                 .at(at));
         }
 
-        let condition = all_of(self.is_absent_from(&self.target), conditions);
-        let source = InsertSource::Query(QueryStatement::of(build::select(list, self.source.clone(), Some(condition))));
+        let MergeInput { from, condition } = self.input(Candidates::OnlyInSource, conditions);
+        let source = InsertSource::Query(QueryStatement::of(build::select(list, from, Some(condition))));
         Ok(WriteAction::Insert { columns, source, conflict: OnConflict::default() })
+    }
+
+    /// Chooses the `candidates` that meet all `conditions`.
+    fn input(&self, candidates: Candidates, conditions: Vec<Expr>) -> MergeInput {
+        let (from, joined) = match candidates {
+            Candidates::Matched => (self.source.clone(), self.condition.clone()),
+            Candidates::OnlyInSource => (self.source.clone(), self.is_absent_from(&self.target)),
+            Candidates::OnlyInTarget => (Vec::new(), self.is_absent_from(&self.source)),
+        };
+        MergeInput { from, condition: all_of(joined, conditions) }
     }
 
     /// True for a row of the other side that matches no row of `side`.

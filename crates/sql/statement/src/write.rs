@@ -32,6 +32,8 @@ pub struct Write {
     pub is_truncate: bool,
     /// Whether it is a clause of a MERGE.
     pub is_merge: bool,
+    /// What a clause of a MERGE computes again after an earlier clause: the join, and the conditions of earlier clauses.
+    pub repeated_input: Option<Box<MergeInput>>,
     /// The index of the parameter at each of their occurrences, ascending.
     pub parameters: Vec<usize>,
     /// The plan, kept for the next execution. It contains statements itself, and only the planner knows its type.
@@ -70,6 +72,13 @@ pub struct Modification {
     pub assignments: Vec<(String, Value)>,
     pub from: Vec<TableWithJoins>,
     pub condition: Option<Box<Expr>>,
+}
+
+/// The `FROM` and `WHERE` that choose rows for a clause of a MERGE. An update or a deletion adds its table to `from`.
+#[derive(Debug)]
+pub struct MergeInput {
+    pub from: Vec<TableWithJoins>,
+    pub condition: Expr,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +131,7 @@ impl Write {
             returning: None,
             is_truncate: false,
             is_merge: false,
+            repeated_input: None,
             parameters: Vec::new(),
             plan: Mutex::default(),
         }

@@ -38,6 +38,12 @@ async fn merge_applies_the_first_clause_that_fits_each_row() {
             WHEN MATCHED THEN UPDATE SET n = 0 => 0A000
         MERGE INTO t USING s ON t.id = s.id WHEN MATCHED AND random() < 0.5 THEN DELETE \
             WHEN MATCHED THEN UPDATE SET n = 0 => 0A000
+        CREATE VIEW sampled AS SELECT id FROM s WHERE random() < 0.5 => CREATE VIEW
+        MERGE INTO t USING sampled v ON t.id = v.id WHEN MATCHED THEN DELETE \
+            WHEN NOT MATCHED THEN INSERT (id) VALUES (v.id) => 0A000
+        CREATE FUNCTION coin() RETURNS boolean LANGUAGE sql RETURN random() < 0.5 => CREATE FUNCTION
+        MERGE INTO t USING s ON t.id = s.id WHEN NOT MATCHED BY SOURCE AND coin() THEN DELETE \
+            WHEN NOT MATCHED BY SOURCE THEN UPDATE SET n = 0 => 0A000
         MERGE INTO t USING s ON t.id = s.id WHEN MATCHED AND s.n < 0 THEN DELETE \
             WHEN MATCHED AND s.n > 9 THEN UPDATE SET n = (random() * 9)::int => MERGE 0
         SELECT * FROM t => 1|11|a; 6|4|new; 7|0|z";

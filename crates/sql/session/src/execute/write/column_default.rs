@@ -10,10 +10,8 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
-use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::logical_expr::{Expr, Volatility};
 use datafusion::sql::sqlparser::ast;
-use daybook_query::{SqlError, apply_scope, build, parse_expression, to_sql_error, visit_plan_expressions};
+use daybook_query::{SqlError, apply_scope, build, parse_expression, to_sql_error};
 use daybook_sql_catalog::CatalogItem;
 use daybook_statement::QueryStatement;
 use daybook_statement::write::Value;
@@ -27,6 +25,7 @@ use super::existing_rows::{collect_part, rows_of_table};
 use super::plan::{Operand, Query, without_position};
 use super::table_change::store_table;
 use crate::execute::session_state::SessionState;
+use crate::plan::calls_volatile_function;
 
 /// Completes the `definition` of a new column of `item` with the value that the existing rows get.
 pub(super) async fn with_missing_value(
@@ -129,14 +128,7 @@ fn refuse_volatile(session: &mut SessionState, default: ast::Query) -> Result<()
     let names = Arc::new(session.names());
     let plan = session.context().with_names(names).plan_query(default, &[]).map_err(without_position)?;
 
-    let mut is_volatile = false;
-    let visited = visit_plan_expressions(&plan, &mut |_, part| {
-        is_volatile |=
-            matches!(part, Expr::ScalarFunction(call) if call.func.signature().volatility == Volatility::Volatile);
-        Ok(TreeNodeRecursion::Continue)
-    });
-    visited.map_err(to_sql_error)?;
-    if !is_volatile {
+    if !calls_volatile_function(&plan)? {
         return Ok(());
     }
     Err(SqlError::unsupported("a new column cannot have a volatile DEFAULT, which gives each row another value")

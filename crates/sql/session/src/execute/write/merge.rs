@@ -8,8 +8,10 @@
 
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
+use daybook_statement::query::types_of;
 use daybook_statement::write::Write;
 
+use super::describe::{plan_part, write_plan};
 use super::reads::end_reads;
 use super::rows::{query_source, start_run, write_source};
 use super::run::MergedRows;
@@ -21,6 +23,10 @@ pub(super) async fn execute_merge(
     clauses: &[Write],
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
+    for clause in clauses.iter().filter(|clause| clause.repeated_input.is_some()) {
+        refuse_volatile_input(session, clause, parameters)?;
+    }
+
     // The queries of a write read its current rows from internal tables, of which a session has one set. Dropping any
     // run removes that set, so all runs are kept until the end.
     let mut runs = Vec::new();
@@ -46,4 +52,22 @@ pub(super) async fn execute_merge(
         merged.by_earlier_clauses.extend(merged.by_this_clause.drain(..));
     }
     Ok(done(&format!("MERGE {}", runs.iter().map(|run| run.count).sum::<usize>())))
+}
+
+/// Each clause computes the source, the join and the conditions of the earlier clauses again. With a call such as
+/// `random()` in them, one row could be changed by two clauses, or by none. The call can be inside a view or a function,
+/// so only the plan shows it.
+fn refuse_volatile_input(
+    session: &mut SessionState,
+    clause: &Write,
+    parameters: &[ScalarValue],
+) -> Result<(), SqlError> {
+    let plan = write_plan(session, clause)?;
+    let Some(input) = &plan.repeated_input else { return Ok(()) };
+    if !plan_part(session, input, &types_of(parameters))?.is_volatile {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("a MERGE with several clauses cannot choose its rows with a function such as random()")
+        .with_detail("each clause would call the function again, and get another value")
+        .with_hint("store the input with these values in a temporary table, and name that table in USING"))
 }

@@ -22,7 +22,7 @@ use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
 use daybook_query::{SqlError, WRITTEN_SCHEMA, apply_scope, build, parse_expression};
 use daybook_statement::write::{
-    ConflictAction, Form, InsertSource, Modification, OnConflict, Overriding, Value, Write, WriteAction,
+    ConflictAction, Form, InsertSource, MergeInput, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
 use daybook_statement::{Kind, QueryStatement, ShapedQuery};
 use daybook_table::write::WritableTable;
@@ -54,6 +54,8 @@ pub(crate) struct WritePlan {
     pub(super) arbiter: Arbiter,
     pub(super) unique: Vec<UniqueIndex>,
     pub(super) returning: Option<Query>,
+    /// A query of [`Write::repeated_input`]. It is planned, but never runs.
+    pub(super) repeated_input: Option<Query>,
     /// The default of each column of the table.
     pub(super) defaults: Vec<ColumnDefault>,
     /// Whether it updates or deletes every row, and has no expression that could read one.
@@ -161,6 +163,7 @@ impl WritePlan {
             .returning
             .clone()
             .map(|list| planner.select(list, vec![build::table(WRITTEN_SCHEMA, "proposed", alias)], None));
+        let repeated_input = write.repeated_input.as_deref().map(|input| planner.merge_input(input));
         let defaults = table
             .definition
             .columns
@@ -188,6 +191,7 @@ impl WritePlan {
             arbiter,
             unique,
             returning,
+            repeated_input,
             reads_no_values,
             policy_checks,
             assigned,
@@ -305,6 +309,13 @@ impl Planner<'_> {
         let shaped =
             modification.condition.as_ref().and_then(|_| ShapedQuery::of(&query.statement.query)).map(Box::new);
         Ok(Changes { query, shaped, assignments, row_number })
+    }
+
+    fn merge_input(&self, input: &MergeInput) -> Query {
+        let reads_target = matches!(self.write.action, WriteAction::Modify(_));
+        let target = reads_target.then(|| build::table(PUBLIC, &self.table.definition.name, &self.write.alias));
+        let from = target.into_iter().chain(input.from.iter().cloned()).collect();
+        self.select(vec![item(Expr::value(ast::Value::Boolean(true)), 0)], from, Some(input.condition.clone()))
     }
 
     /// A query that can read those of the `WITH` clause of the write.
