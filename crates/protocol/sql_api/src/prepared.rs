@@ -92,13 +92,19 @@ impl Named<Portal> {
 }
 
 impl<T> Named<T> {
-    /// Checks that an item with this name can be added, before the cost of creating it.
+    /// Checks that an item with this name can be added, before the cost of creating it. The unnamed item is always
+    /// allowed, because drivers need it for ordinary queries, and a connection has only one.
     pub fn check_free(&self, name: &str) -> Result<(), SqlError> {
+        if name.is_empty() {
+            return Ok(());
+        }
+
         let ErrorTerms { noun, duplicate, .. } = self.words;
-        if !name.is_empty() && self.entries.contains_key(name) {
+        if self.entries.contains_key(name) {
             return Err(SqlError::new(duplicate, format!("{noun} \"{name}\" already exists")));
         }
-        if self.entries.len() >= self.max {
+        let named_count = self.entries.len() - usize::from(self.entries.contains_key(""));
+        if named_count >= self.max {
             let max = self.max;
             return Err(SqlError::new(
                 sqlstate::CONFIGURATION_LIMIT_EXCEEDED,
@@ -126,3 +132,6 @@ impl<T> Named<T> {
         self.entries.clear();
     }
 }
+
+#[cfg(test)]
+mod tests;
