@@ -103,7 +103,7 @@ struct Monitor {
     /// Whether a transaction was read since the last heartbeat, so that there is a new position to store.
     has_moved: bool,
     /// Whether the tables must be announced again, for example because one has stopped or a comparison has begun.
-    has_unannounced_stop: bool,
+    must_announce_tables: bool,
     report_due: Instant,
     lag_due: Instant,
     heartbeat_due: Instant,
@@ -144,7 +144,7 @@ impl Capture {
                 awaits_release: false,
                 committed_us: None,
                 has_moved: false,
-                has_unannounced_stop: false,
+                must_announce_tables: false,
                 report_due: now,
                 lag_due: now,
                 heartbeat_due: now,
@@ -261,9 +261,9 @@ impl Capture {
         self.stop_refused_tables();
         if self.cascades.is_outdated {
             self.plan_cascades();
-            self.monitor.has_unannounced_stop = true;
+            self.monitor.must_announce_tables = true;
         }
-        if self.monitor.has_unannounced_stop {
+        if self.monitor.must_announce_tables {
             self.announce_tables().await;
         }
 

@@ -164,7 +164,7 @@ impl Capture {
         self.cascades.discard_index(name);
         // These flags make the writer update the SQL tables, and the main loop store the new state of the tables.
         self.output.has_column_change = true;
-        self.monitor.has_unannounced_stop = true;
+        self.monitor.must_announce_tables = true;
 
         if is_outbox(&self.source, name) {
             // Its events do not depend on the key, but the order of its copy does.

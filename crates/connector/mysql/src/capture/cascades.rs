@@ -145,7 +145,7 @@ impl Capture {
             let will_be_copied = table.awaits_replacement() && is_unpublished;
             if cascades.plan.is_followed(&name) && !will_be_copied && source.snapshot == SnapshotMode::Initial {
                 progress.compare(&name, ComparisonReason::MissedChanges);
-                self.monitor.has_unannounced_stop = true;
+                self.monitor.must_announce_tables = true;
             }
         }
 

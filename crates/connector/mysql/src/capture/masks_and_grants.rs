@@ -16,7 +16,7 @@
 //! `progress` is the state that is stored with the records for a restart, and owns the lineage. `source` has the
 //! options and a copy of that lineage. `catalog` is the last reading of `information_schema`, and `mapped` caches the
 //! record formats of the tables in the binlog. Setting `monitor.catalog_due` makes the main loop read the catalog
-//! again, and `monitor.has_unannounced_stop` makes it store the state of the tables.
+//! again, and `monitor.must_announce_tables` makes it store the state of the tables.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
@@ -120,7 +120,7 @@ impl Capture {
 
         // It was dropped, or its grant was revoked. If it returns, it is copied again.
         self.progress.tables.remove(&table.name);
-        self.monitor.has_unannounced_stop = true;
+        self.monitor.must_announce_tables = true;
         Ok(())
     }
 

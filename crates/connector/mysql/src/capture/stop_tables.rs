@@ -6,7 +6,7 @@
 //! For a cause that the catalog shows, add an obstacle in `read_catalog`. For any other, call [`Capture::stop_table`].
 //!
 //! If no copy could replace the changes that a table misses, as with `snapshot = 'never'`, the whole source stops
-//! instead. A *refusal* reports that the writer could not store the records of a topic. Setting `has_unannounced_stop`
+//! instead. A *refusal* reports that the writer could not store the records of a topic. Setting `must_announce_tables`
 //! makes the main loop store the new state of the tables.
 //!
 //! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
@@ -29,7 +29,7 @@ impl Capture {
             return Err(error);
         }
         self.stopped.fail(&self.source, name, error, Instant::now());
-        self.monitor.has_unannounced_stop = true;
+        self.monitor.must_announce_tables = true;
         self.stop_or_continue(name);
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Capture {
                 self.stopped.fail(&self.source, &name, error.clone(), Instant::now());
                 self.stop_or_continue(&name);
             }
-            self.monitor.has_unannounced_stop = true;
+            self.monitor.must_announce_tables = true;
         }
     }
 
@@ -85,7 +85,7 @@ impl Capture {
         let Some(event) = phase.and_then(|phase| self.stopped.event_for(&self.source, name, phase)) else { return };
         self.progress.tables.apply(name, event);
 
-        self.monitor.has_unannounced_stop = true;
+        self.monitor.must_announce_tables = true;
         self.copier.discard_snapshot_of(name);
         if self.stopped.contains(name) {
             self.interrupt_cascades(name);

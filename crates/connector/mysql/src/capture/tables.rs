@@ -24,7 +24,7 @@
 //! - `cascades` computes the changes that foreign keys make, which the binlog omits.
 //! - `copier` reads the existing rows in chunks, each in its own snapshot.
 //! - `output` leads to the task that writes the log. Its `has_column_change` makes that task update the SQL tables.
-//! - `monitor` has the status and the timers. Its `has_unannounced_stop` makes the main loop call `announce_tables`.
+//! - `monitor` has the status and the timers. Its `must_announce_tables` makes the main loop call `announce_tables`.
 //!   Despite its name, it is also set when a comparison begins.
 
 use daybook_connector_api::source::CaptureError;
@@ -172,7 +172,7 @@ impl Capture {
             let Some(reason) = reason else { continue };
 
             progress.compare(name, reason);
-            self.monitor.has_unannounced_stop = true;
+            self.monitor.must_announce_tables = true;
             // A topic without records has nothing to compare with, so the comparison becomes a plain first copy.
             let has_new_topic = is_new || reason == ComparisonReason::Options;
             if has_new_topic && !comparison_inputs.has_records(&source.topic_of(name)) {
@@ -205,7 +205,7 @@ impl Capture {
         self.output.topics =
             Some(tables.map(|(name, table)| (self.source.topic_of(name), table.phase.is_complete())).collect());
         self.copier.has_work = self.progress.tables.values().any(|table| table.phase.copy().is_some());
-        self.monitor.has_unannounced_stop = false;
+        self.monitor.must_announce_tables = false;
         let is_copying = self.progress.tables.values().any(|table| table.phase.copied_rows().is_some());
         self.monitor.status.send_modify(|status| {
             if is_copying && status.state == SourceState::Streaming {
