@@ -101,14 +101,19 @@ fn poison_record(reader: &Observation, blocked: &Blocked, catalog: &Catalog) -> 
 }
 
 fn parked(reader: &Observation) -> Stuck {
-    let command = match &reader.subject {
+    let (remedy, command) = match &reader.subject {
         Subject::Subscription { group, .. } => {
             let stream = reader.name.strip_suffix(&format!("::{group}")).unwrap_or(&reader.name);
-            command("subscription replay", &[stream, group])
+            ("correct the cause, and then send them again", command("subscription replay", &[stream, group]))
         }
-        _ => command("sink retry", &[&reader.name]),
+        // A sink also parks reports of lost data. These have no row that a retry could send.
+        _ => (
+            "the command shows the causes; send a refused row again with `daybook sink retry`; for a report of lost \
+             data, correct the target, and then use `daybook sink skip`",
+            command("sink parked", &[&reader.name]),
+        ),
     };
-    let problem = format!("parked messages: {}; correct the cause, and then send them again", reader.parked);
+    let problem = format!("parked messages: {}; {remedy}", reader.parked);
     item(reader, StuckKind::ParkedMessages, problem, command)
 }
 

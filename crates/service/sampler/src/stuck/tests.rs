@@ -33,6 +33,15 @@ fn a_sink_is_listed_from_its_first_error() {
 }
 
 #[test]
+fn a_sink_with_lost_records_gets_a_remedy_other_than_a_retry() {
+    let sink = reader(ReaderKind::Sink, Subject::Sink("r".to_owned()), Activity::Running, None);
+    let stuck = parked(&Observation { parked: 1, has_lost_records: true, ..sink });
+
+    assert_eq!(stuck.command, "daybook sink parked r");
+    assert!(stuck.problem.contains("daybook sink skip"));
+}
+
+#[test]
 fn a_view_is_listed_as_slow_if_it_is_far_behind_by_itself() {
     for (seconds, is_own, expected) in
         [(30.0, true, vec![StuckKind::SlowReader]), (30.0, false, vec![]), (2.0, true, vec![])]
