@@ -241,6 +241,30 @@ def test_sinks_continue_after_retention_has_removed_their_causes():
         app.expect("SELECT count(*) FROM daybook.parked_rows", [(0,)])
 
 
+def test_retention_waits_for_a_sink_whose_query_has_failed():
+    with event_store(FAST_RETENTION) as (app, store):
+        append(store, "cart-1", "a")
+        append(store, "other-1", "a")
+        app.sql("CREATE MATERIALIZED VIEW others AS SELECT count(*) FROM events('other')")
+        app.sql(CHECK.format("if (data === 'b') throw new Error('not yet'); return data"), COLLECT_CHECKED, "WAIT FOR SINK collect")
+        expire_carts(app)
+        append(store, "cart-1", "b", "c")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
+
+        for topic in ("cart", "other"):
+            app.run("topic", "alter", topic, "--config", "retention.ms=1", "--config", "daybook.sink.hold.ms=86400000")
+        app.wait_for_rows("SELECT lag_records, round(until_loss_seconds / 86400)::int FROM daybook.readers WHERE kind = 'sink'", [(2, 1)])
+        # Later events of another topic expire, which shows that checkpoints and retention have run since the failure.
+        for _ in range(3):
+            append(store, "other-1", "later")
+            app.wait_for_rows("SELECT start_offset = end_offset FROM daybook.partitions WHERE topic = 'other'", [(True,)])
+        app.expect("SELECT start_offset FROM daybook.partitions WHERE topic = 'cart'", [(1,)])
+
+        app.sql("SET daybook.allow_data_loss = on", CHECK.format("return data.toUpperCase()"), "WAIT FOR SINK collect")
+        assert digest_of(app) == ["a", "B", "C"]
+        app.wait_for_rows("SELECT start_offset FROM daybook.partitions WHERE topic = 'cart'", [(3,)])
+
+
 def test_sinks_continue_after_a_restore():
     with event_store(FAST_RETENTION) as (app, store):
         append(store, "cart-1", "a")

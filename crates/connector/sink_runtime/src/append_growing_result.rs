@@ -40,6 +40,8 @@ use crate::writer::{Connection, TargetWriter};
 /// How long the sink waits for the view to reach a mark before it stores the offsets that its input has there. A member
 /// that computes the view again needs those offsets, and the log could forget them meanwhile.
 const MARK_WAIT: Duration = Duration::from_millis(200);
+/// How often a sink of events without new rows checks whether its input has new records.
+const INPUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many rows of a batch that the target already has are passed at once.
 const SKIPPED_ROWS_MAX: usize = 16_384;
 const AWAITS_SWITCH: &str =
@@ -55,6 +57,9 @@ struct Batches {
     cursor: BatchCursor,
     /// Until then, rows collect for a target that commits rarely.
     next_batch_at: Instant,
+    /// Whether it is a sink `INTO EVENTS`.
+    appends_events: bool,
+    input_checked_at: Instant,
 }
 
 /// Waits until the view has reached `lsn` or waits for the sink, and fails if a view that it reads has failing rows.
@@ -66,10 +71,18 @@ pub(crate) async fn check_view(input: &GrowingView, lsn: Lsn) -> Result<(), Faul
     when_readable(&input.view, check).await
 }
 
-pub(crate) async fn run(connection: Connection, input: GrowingView) -> Result<Infallible, Fault> {
+pub(crate) async fn run(connection: Connection, input: GrowingView, appends_events: bool) -> Result<Infallible, Fault> {
     let writer = TargetWriter::resume_batches(connection, &input).await?;
     let mut progress = input.view.lsn();
-    let mut sink = Batches { writer, input, cursor: BatchCursor::default(), next_batch_at: Instant::now() };
+    let now = Instant::now();
+    let mut sink = Batches {
+        writer,
+        input,
+        cursor: BatchCursor::default(),
+        next_batch_at: now,
+        appends_events,
+        input_checked_at: now,
+    };
     sink.continue_batch().await?;
 
     loop {
@@ -132,7 +145,8 @@ impl Batches {
             if next == NextBatch::AfterSwitch {
                 return self.writer.report(SinkState::Waiting, Some(AWAITS_SWITCH.to_owned())).await.map(|()| false);
             }
-            if self.writer.is_awaited() || next == NextBatch::Needed && self.next_batch_at <= Instant::now() {
+            let is_due = next == NextBatch::Needed && self.next_batch_at <= Instant::now();
+            if self.writer.is_awaited() || is_due || self.is_mark_outdated() {
                 self.begin_batch().await?;
             }
         }
@@ -150,6 +164,21 @@ impl Batches {
         let remark = has_failures.then_some("the target lacks the rows over which the query fails; see daybook.errors");
         self.writer.report(SinkState::Running, remark.map(str::to_owned)).await?;
         Ok(batch.is_some())
+    }
+
+    /// Whether a sink of events needs a batch, even an empty one, because its input has new records.
+    ///
+    /// If its query fails later, the corrected one continues at the last mark. Retention waits only from the failure
+    /// on, so it could already have passed the mark of a sink that has had no rows for a long time.
+    fn is_mark_outdated(&mut self) -> bool {
+        if !self.appends_events || self.input_checked_at.elapsed() < INPUT_CHECK_INTERVAL {
+            return false;
+        }
+        self.input_checked_at = Instant::now();
+
+        let Some(present) = self.input.input_at(self.writer.connection.log.shard.applied()) else { return false };
+        let delivered = self.writer.progress.inputs.iter().find(|input| input.lsn == self.writer.position.lsn);
+        delivered.is_none_or(|delivered| !delivered.has_same_records(&present))
     }
 
     /// Announces a batch with all rows up to now, unless the view skips its mark or is about to be replaced.

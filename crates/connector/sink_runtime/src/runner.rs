@@ -453,7 +453,9 @@ impl Runner {
         for plan in plans {
             match (plan.feed, &plan.topics[..]) {
                 (SinkFeed::View(view), _) => views.push(*view),
-                (SinkFeed::Growing(input), _) => return append_growing_result::run(connection, *input).await,
+                (SinkFeed::Growing(input), _) => {
+                    return append_growing_result::run(connection, *input, self.sink.appends_events()).await;
+                }
                 (SinkFeed::Records(query), [topic]) => return append_records::run(connection, *topic, query).await,
                 _ => {
                     let problem = "its input now needs stored state; drop the sink and create it again";

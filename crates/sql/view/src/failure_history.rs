@@ -100,6 +100,11 @@ impl FailureHistory {
         self.skips_errors && !self.own.current.is_empty()
     }
 
+    /// Whether some rows of the latest result cannot be read.
+    pub fn fails_now(&self) -> bool {
+        self.effective().any(|periods| !periods.current.is_empty())
+    }
+
     pub fn fails_by_own_rows(&self, lsn: Lsn) -> bool {
         !self.skips_errors && self.own.overlapping(lsn..=lsn, false).next().is_some()
     }

@@ -22,6 +22,9 @@
 //! Retention waits for tables without a limit, because they keep rows whose records have expired. It waits for views
 //! only up to the limits that also apply to sinks.
 //!
+//! The view of a sink of events continues past a row for which its query fails, but the sink stops there. The corrected
+//! query must read the records after the sink's last batch again, so those count as not stored.
+//!
 //! Invariant: a report that is missing, or that is older than a reader of the topic, counts as offset 0.
 //!
 //! A relation is *placed* if its option `members` restricts it to the members with a label. It is *absent* on a member
@@ -51,6 +54,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::placement::{can_lose_records, needed_topics};
 use crate::shared::SharedView;
+use crate::sink_batch_marks::SinkMarks;
+use crate::sink_input::relations::sink_of_outbox;
 use crate::{ViewState, Views};
 
 const FORMAT_VERSION: u8 = 1;
@@ -393,8 +398,37 @@ impl Views {
                     stored.of_tables.entry(topic.id).or_default().add(topic, created, while_running);
                 }
             }
+            drop(about);
+
+            // A view notes a failing row before it stores it, so asking in the other order could miss that row.
+            let held = self.held_for_correction(&relation.name).unwrap_or_default();
+            let held_topics = BTreeSet::from_iter(held.keys().map(|partition| partition.topic));
+            for topic in held_topics.into_iter().filter_map(|id| catalog.topic_by_id(id)) {
+                let first_held = |partition: PartitionId| held.get(&partition).copied().unwrap_or_default();
+                stored.of_all.entry(topic.id).or_default().add(topic, created, first_held);
+            }
         }
         stored
+    }
+
+    /// If `view` belongs to a sink of events, and has failing rows or is stalled on this member, the first offsets from
+    /// which a corrected query must compute events. That includes the topics of the views that it reads.
+    pub fn held_for_correction(&self, view: &str) -> Option<BTreeMap<PartitionId, Offset>> {
+        let definitions = self.definitions();
+        let sink = sink_of_outbox(view, &definitions)?;
+        let appends_events = sink.sink().is_ok_and(|sink| sink.appends_events());
+        let running = self.running_state(view).filter(|_| appends_events)?;
+        if !running.is_stalled() && !running.status.failures().fails_now() {
+            return None;
+        }
+
+        let catalog = self.shard().catalog();
+        let undelivered = SinkMarks::read(sink, self.shard()).first_undelivered();
+        let relations = running.with_all_upstreams();
+        let views = relations.iter().filter(|read| !read.is_table).filter_map(|read| definitions.get(&read.name()));
+        let topics = views.flat_map(|read| needed_topics(read, &definitions).existing(&catalog));
+        let partitions = topics.flat_map(Topic::partition_ids);
+        Some(partitions.map(|id| (id, undelivered.get(&id).copied().unwrap_or_default())).collect())
     }
 }
 

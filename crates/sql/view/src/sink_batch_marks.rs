@@ -12,7 +12,7 @@
 
 pub(crate) mod of_view;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use daybook_command::WatermarkId;
@@ -93,6 +93,11 @@ impl MarkedInput {
         })
     }
 
+    /// Whether both describe the same records. Their watermarks can differ.
+    pub fn has_same_records(&self, other: &Self) -> bool {
+        self.topics == other.topics
+    }
+
     fn to_cut(&self) -> Cut {
         let partitions = self.topics.iter().flat_map(|(topic, partitions)| {
             let topic = *topic;
@@ -118,6 +123,13 @@ impl SinkMarks {
         // it has set, which need not have a batch yet.
         let lsns = [Some(delivered), created, end, stored.mark].into_iter().flatten().filter(|lsn| *lsn >= delivered);
         Self { delivered, is_sending: end > Some(delivered), lsns: lsns.collect(), inputs: progress.inputs }
+    }
+
+    /// The first offsets whose records were not visible at the delivered mark. Empty if the sink has not stored them.
+    pub fn first_undelivered(&self) -> BTreeMap<PartitionId, Offset> {
+        let Some(input) = self.inputs.iter().find(|input| input.lsn == self.delivered) else { return BTreeMap::new() };
+        let first = |cut: &PartitionCut| cut.open.iter().map(|(_, first)| *first).fold(cut.end, Ord::min);
+        input.to_cut().partitions().map(|(id, cut)| (id, first(cut))).collect()
     }
 }
 

@@ -128,6 +128,11 @@ fn of_sink(
         let partitions = catalog.topic_by_id(needed.topic)?.partition_ids();
         Some(ReaderProgress::Offsets(partitions.map(|id| ReaderPosition::new(id, offsets.next())).collect()))
     });
+    // A sink of events whose query has failed needs the records after its last batch.
+    let positions = positions.or_else(|| {
+        let held = views.held_for_correction(&sink.view_name()).filter(|held| !held.is_empty())?;
+        Some(ReaderProgress::Offsets(held.into_iter().map(|(id, next)| ReaderPosition::new(id, Some(next))).collect()))
+    });
     // Upserts combine changes, so the number of rows that are still to be written is not known.
     let position = status.lsn.map_or(0, |lsn| lsn.0);
     let lag_ms = status.lag_ms;

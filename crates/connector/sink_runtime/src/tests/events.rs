@@ -6,7 +6,7 @@ use daybook_handle::{Erasure, ErasureRule, LocationState, Selector};
 use daybook_types::Lsn;
 
 use super::erasure::{locations, until_waiting};
-use super::harness::Node;
+use super::harness::{Node, until};
 
 const OF_TABLE: &str =
     "SELECT v AS stream, 'Noted' AS type, to_jsonb(-id) AS data, v AS cause, id AS cause_position FROM e";
@@ -161,4 +161,15 @@ async fn sinks_that_cannot_append_events_are_refused() {
         let error = node.try_sql(&format!("CREATE SINK s FROM ({select}) INTO EVENTS ({options})")).await.unwrap_err();
         assert!(error.message.contains(expected), "{select} with {options}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mark_of_a_sink_follows_records_that_cause_no_event() {
+    let mut node = Node::start().await;
+    node.sql(&format!("CREATE SINK s FROM ({OF_TABLE} WHERE id > 0) INTO EVENTS (category = 'a')")).await;
+    node.sql("WAIT FOR SINK s").await;
+
+    let before = node.log.handle().applied();
+    node.sql("INSERT INTO e VALUES (0, 'a-1')").await;
+    until(|| node.log.handle().sink("s").mark > Some(before)).await;
 }
