@@ -32,6 +32,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex};
 use daybook_view::{BatchCursor, GrowingView, MarkedBatch, NextBatch, RowsDigest};
 use tokio::time::{Instant, timeout};
 
+use crate::event_target::last_position_start;
 use crate::fault::Fault;
 use crate::parking::RowId;
 use crate::upserts::when_readable;
@@ -213,7 +214,7 @@ impl Batches {
     async fn send_part(&mut self, batch: &MarkedBatch) -> Result<(), Fault> {
         let first = self.writer.next_row();
         if first < batch.next() {
-            let rows = self.read(batch, self.writer.batch_rows_max()).await?;
+            let rows = self.read_part(batch).await?;
             let next = first.0 + rows.num_rows() as i64;
             let origin = |number| Origin { partition: PartitionIndex(0), offset: Offset(number), ordinal: 0 };
             self.writer.append(&rows, &Vec::from_iter((first.0..next).map(origin)), batch.end, false).await?;
@@ -226,6 +227,27 @@ impl Batches {
             self.writer.commit().await?;
         }
         Ok(())
+    }
+
+    /// Reads the rows for the next commit.
+    ///
+    /// If an interrupted batch is computed again, a sink of events omits all rows of a cause for which it finds an
+    /// event. So the rows with the last `cause_position`, of which more can follow, wait for the next part. That is not
+    /// possible if they are the only rows, and the target records this case.
+    async fn read_part(&mut self, batch: &MarkedBatch) -> Result<RecordBatch, Fault> {
+        let start = self.cursor.clone();
+        let rows = self.read(batch, self.writer.batch_rows_max()).await?;
+        let ends_batch = self.writer.next_row().0 + rows.num_rows() as i64 == batch.next().0;
+        if !self.appends_events || ends_batch {
+            return Ok(rows);
+        }
+
+        let complete_rows = last_position_start(&rows);
+        if complete_rows == 0 {
+            return Ok(rows);
+        }
+        self.cursor = start;
+        self.read(batch, complete_rows).await
     }
 
     /// Sends the parked rows that are due. Returns false if there are none.

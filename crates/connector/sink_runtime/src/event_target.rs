@@ -14,6 +14,10 @@
 //! stores the end offsets of its topic, and from then on it omits a row if an event before those offsets has its tag. One
 //! state can still emit several events with the same tag, such as one for each item of an order.
 //!
+//! The same rule applies if a batch was interrupted, and the view then computes other rows for it. So a commit must have
+//! all events of a cause or none, and the sink divides a batch only between two values of `cause_position`. If one value
+//! has too many rows for that, the position records it, and the sink fails instead of applying the rule.
+//!
 //! Invariants:
 //! - Apply accepts no event whose cause was erased by its key. See `causes`.
 //! - The topic records from which topics it is derived before it gets their events.
@@ -51,8 +55,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use self::causes::{CAUSE_TOPIC_OPTION, Causes, check_cause_topic};
-pub(crate) use self::rows::check_columns;
 use self::rows::{DerivedEvent, EventRows};
+pub(crate) use self::rows::{check_columns, last_position_start};
 use crate::fault::Fault;
 use crate::progress::{SinkLog, from_json, to_json};
 use crate::runner::Environment;
@@ -100,6 +104,9 @@ struct StoredPosition {
     sent: Lsn,
     /// While rows are parked, the LSN up to which all of them reflect erasures. They can be older than the view's state.
     parked_read_at: Option<Lsn>,
+    /// Within a batch, the `cause_position` of the last commit, if it had only one. Further rows can have it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    divided_position: Option<String>,
 }
 
 /// Checks that `sink`, which reads the topics `inputs`, may append to its category. Returns the topic, which it creates if
@@ -185,6 +192,7 @@ impl EventTarget {
                 earlier_ends: Vec::new(),
                 sent: Lsn(0),
                 parked_read_at: None,
+                divided_position: None,
             },
             interrupted: None,
             pending: Vec::new(),
@@ -200,6 +208,16 @@ impl EventTarget {
     fn begin_state(&mut self) {
         let cut = self.log.shard.cut_of(&[self.stored.topic]);
         self.stored.earlier_ends = cut.partitions().map(|(_, cut)| cut.end).collect();
+    }
+
+    /// Fails if the tags cannot tell which rows are appended, because a cause can have only some of its events.
+    fn refuse_divided_cause(&self) -> Result<(), TargetError> {
+        let Some(position) = &self.stored.divided_position else { return Ok(()) };
+        Err(TargetError::Invalid(format!(
+            "the sink was interrupted within the events with the cause_position {position}, and its query was computed \
+             again since then, so it cannot tell which of them are missing; check the events of those causes, then drop \
+             the sink and create it again, which omits each row whose cause has an event with that stream and type"
+        )))
     }
 
     /// A statement that does not concern this sink can close a cycle, for example by giving a view a changelog topic.
@@ -316,8 +334,11 @@ impl Target for EventTarget {
 
         let found: Option<StoredPosition> = from_json(&self.log.stored().position)?;
         let Some(found) = found.filter(|found| found.topic == self.stored.topic) else { return Ok(None) };
+        self.stored.divided_position = found.divided_position;
         if found.state == self.stored.state {
             self.stored.earlier_ends = found.earlier_ends;
+        } else {
+            self.refuse_divided_cause()?;
         }
 
         let is_interrupted = found.position.as_ref().is_some_and(|position| position.lsn < found.sent);
@@ -331,7 +352,14 @@ impl Target for EventTarget {
         self.refuse_new_cycle()?;
         // If the view has computed an interrupted batch again with other rows, a later batch has all those rows once more.
         if self.interrupted.take_if(|mark| batch.lsn > *mark).is_some() {
+            self.refuse_divided_cause()?;
             self.begin_state();
+        }
+        // A retry of parked rows does not move the position within the batch.
+        if !batch.is_parked.contains(&true) {
+            let has_one_position = batch.rows.num_rows() > 0 && last_position_start(&batch.rows) == 0;
+            self.stored.divided_position =
+                if has_one_position { EventRows::of(batch)?.cause_position(0) } else { None };
         }
         self.stored.sent = self.stored.sent.max(batch.lsn);
 
@@ -359,6 +387,9 @@ impl Target for EventTarget {
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {
         self.interrupted = self.interrupted.filter(|mark| position.lsn < *mark);
+        if position.lsn >= self.stored.sent {
+            self.stored.divided_position = None;
+        }
         self.stored.position = Some(position.clone());
         let oldest_input = self.inputs.iter().map(|(.., read_at)| read_at).min();
         self.stored.parked_read_at =

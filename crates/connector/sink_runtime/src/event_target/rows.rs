@@ -6,6 +6,7 @@
 //! event that it has appended before. A sink writes only to the streams of one *category*, such as `order-…`, which
 //! share a topic.
 
+use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::Schema;
 use bytes::{Bytes, BytesMut};
 use daybook_catalog::Topic;
@@ -76,6 +77,13 @@ pub(crate) fn check_columns(schema: &Schema) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// The index of the first of the rows at the end of `rows` that have the same `cause_position`.
+pub(crate) fn last_position_start(rows: &RecordBatch) -> usize {
+    let Some(positions) = rows.column_by_name(CAUSE_POSITION_COLUMN) else { return 0 };
+    let position = |row: usize| positions.slice(row, 1).to_data();
+    (1..rows.num_rows()).rfind(|row| position(*row) != position(*row - 1)).unwrap_or(0)
+}
+
 impl<'b> EventRows<'b> {
     pub fn of(batch: &'b SinkBatch) -> Result<Self, TargetError> {
         Ok(Self { schema: batch.rows.schema_ref(), columns: batch.cells()? })
@@ -125,6 +133,11 @@ impl<'b> EventRows<'b> {
             headers: vec![(header::CAUSE.to_owned(), Some(Bytes::from(format!("{cause_topic}:{cause}"))))],
         };
         Ok(Some(DerivedEvent { stream, event, tag }))
+    }
+
+    /// The `cause_position` of `row` as JSON. `None` if it is not valid.
+    pub fn cause_position(&self, row: usize) -> Option<String> {
+        self.json(CAUSE_POSITION_COLUMN, row).ok().flatten()
     }
 
     /// `None` if the column is missing, or if its value in `row` is NULL.

@@ -173,3 +173,43 @@ async fn the_mark_of_a_sink_follows_records_that_cause_no_event() {
     node.sql("INSERT INTO e VALUES (0, 'a-1')").await;
     until(|| node.log.handle().sink("s").mark > Some(before)).await;
 }
+
+/// Starts a sink that fails within its first batch, after it has committed some of the events of `causes`, which
+/// selects rows of `e`. The reason is that it can park only 10,000 rows, and three invalid ones follow those events.
+async fn interrupted_within(causes: &str, condition: &str) -> Node {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO e SELECT n, NULL FROM generate_series(1, 9998) AS g(n)").await;
+    node.sql(&format!("INSERT INTO e {causes}")).await;
+    node.sql("INSERT INTO e VALUES (90001, NULL), (90002, NULL), (90003, NULL)").await;
+
+    node.sql(&format!("CREATE SINK s FROM ({OF_TABLE} WHERE {condition}) INTO EVENTS (category = 'a')")).await;
+    until_error(&node, "too many rows would be parked").await;
+    node
+}
+
+async fn until_error(node: &Node, words: &str) {
+    until(|| node.sinks.statuses().unwrap()[0].last_error.as_ref().is_some_and(|error| error.contains(words))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_batch_leaves_no_cause_with_only_some_of_its_events() {
+    // Each cause has three events. The last cause includes the rows 10,240 and 10,241, and a commit has up to 2,048.
+    let causes = "SELECT 20000 + n % 81, 'a-1' FROM generate_series(1, 243) AS g(n)";
+    let mut node = interrupted_within(causes, "id > 0").await;
+
+    node.sql("DROP SINK s").await;
+    node.sql(&format!("CREATE SINK s FROM ({OF_TABLE} WHERE v IS NOT NULL) INTO EVENTS (category = 'a')")).await;
+    assert_eq!(events(&mut node, "s", "a").await.len(), 243);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_correction_does_not_continue_within_the_events_of_one_cause() {
+    let causes = "SELECT 20000, 'a-1' FROM generate_series(1, 3000) AS g(n)";
+    let mut node = interrupted_within(causes, "100000 / id > 0").await;
+
+    // A failing row lets the replacement interrupt the batch.
+    node.sql("INSERT INTO e VALUES (0, 'a-1')").await;
+    node.sql(&format!("CREATE OR REPLACE SINK s FROM ({OF_TABLE} WHERE v IS NOT NULL) INTO EVENTS (category = 'a')"))
+        .await;
+    until_error(&node, "cause_position 20000").await;
+}
