@@ -79,9 +79,9 @@ pub(crate) fn sink_with_failed_rows<'v>(shared: &EngineContext, view: &'v str) -
     let handle = shared.views.view(view)?;
     let has_failed = handle.failing_count() > 0
         || matches!(handle.status().state, ViewState::Stalled { .. })
-        || shared.views.has_failing_rows_elsewhere(view)
-        || (handle.is_elsewhere()
-            && (shared.views.omits_failing_rows_elsewhere(view) || shared.views.is_stalled_or_failing(view)));
+        || shared.views.any_other_copy(view, |copy| {
+            copy.has_failing_rows || handle.is_elsewhere() && (copy.omits_failing_rows || copy.is_stalled)
+        });
     (sink.requires_appends() && !sink.appends_events() && has_failed).then_some(name)
 }
 

@@ -214,7 +214,8 @@ async fn wait_until_built_elsewhere(session: &mut SessionState, name: &str, repl
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
 
-    let failing_rows = || views.has_failing_rows_elsewhere(replacement).then(|| "it has failing rows".to_owned());
+    let failing_rows =
+        || views.any_other_copy(replacement, |copy| copy.has_failing_rows).then(|| "it has failing rows".to_owned());
     let Some(cause) = views.failure_elsewhere(replacement).or_else(failing_rows) else { return Ok(()) };
     let message = format!(
         "the replacement of {} has failed, so nothing was changed",

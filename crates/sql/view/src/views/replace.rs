@@ -141,17 +141,10 @@ impl Views {
         })
     }
 
-    /// Whether another member has reported failing rows in the view.
-    pub fn has_failing_rows_elsewhere(&self, name: &str) -> bool {
+    /// Whether `condition` is true for the report of any other member that keeps the view `name` and is in sync.
+    pub fn any_other_copy(&self, name: &str, condition: impl FnMut(&ViewReport) -> bool) -> bool {
         let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
-        state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.has_failing_rows))
-    }
-
-    /// Whether another member has reported that the view skips failing rows. Such a view stays readable, so
-    /// [`Self::has_failing_rows_elsewhere`] does not count those rows.
-    pub fn omits_failing_rows_elsewhere(&self, name: &str) -> bool {
-        let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
-        state.is_some_and(|state| self.other_copies(&state).values().any(|copy| copy.omits_failing_rows))
+        state.is_some_and(|state| self.other_copies(&state).values().any(condition))
     }
 
     /// Whether the view is stalled or cannot be read because of failing rows, here or on the members that keep it.
@@ -160,10 +153,7 @@ impl Views {
         if !view.is_elsewhere() {
             return view.is_stopped() || view.check_rows().is_err();
         }
-
-        let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
-        let has_failed = |copy: &ViewReport| copy.is_stalled || copy.has_failing_rows;
-        state.is_some_and(|state| self.other_copies(&state).values().any(has_failed))
+        self.any_other_copy(name, |copy| copy.is_stalled || copy.has_failing_rows)
     }
 
     /// Whether the view with this state has stopped.
