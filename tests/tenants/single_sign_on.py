@@ -123,6 +123,39 @@ def test_a_person_is_a_stored_user_only_by_a_setting():
         assert bob.user(app) is None
 
 
+def test_a_session_follows_changes_at_the_provider():
+    for claims_in in "id_token", "userinfo":
+        app = Application({"oidc.roles": "analysts,payroll"})
+        provider = Provider(app)
+        provider.start(claims_in)
+        with app:
+            app.sql(*SCHEMA)
+            follow_changes(app, provider)
+        provider.stop()
+
+
+def follow_changes(app, provider):
+    browsers = {name: Browser() for name in ("brief-moved", "brief-removed", "brief-without-role", "brief-once")}
+    for name, browser in browsers.items():
+        provider.set_groups(name, "analysts")
+        assert browser.sign_in(app, name).ok
+    moved = browsers.pop("brief-moved")
+
+    def has_roles(*expected):
+        answer = moved.sql(app, "SELECT pg_has_role('analysts', 'member')::text, pg_has_role('payroll', 'member')::text")
+        return answer.ok and answer.json()["rows"] == [list(expected)]
+
+    provider.set_groups("brief-moved", "payroll")
+    provider.set_groups("brief-without-role")
+    provider.remove("brief-removed")
+    wait_until("the new roles", lambda: has_roles("false", "true"))
+    wait_until("the end of the other sessions", lambda: not any(browser.user(app) for browser in browsers.values()))
+
+    # The provider has replaced the refresh token, and accepts only the new one.
+    provider.set_groups("brief-moved", "analysts", "payroll")
+    wait_until("the roles of a further refresh", lambda: has_roles("true", "true"))
+
+
 class Provider:
     """Adds itself to the settings of `members`."""
 
@@ -135,8 +168,8 @@ class Provider:
                 "oidc.client_id": "console",
                 "oidc.client_secret": "secret",
                 "oidc.console_urls": ",".join(self.consoles),
-                "oidc.roles": "analysts",
             }
+            member.settings.setdefault("oidc.roles", "analysts")
 
     def start(self, claims_in="id_token"):
         words = ["node", PROVIDER / "staff.js", install.node_packages(PROVIDER), str(self.port), claims_in, *self.consoles]
@@ -145,6 +178,12 @@ class Provider:
 
     def stop(self):
         process.end(self.process)
+
+    def set_groups(self, name, *groups):
+        requests.put(f"http://127.0.0.1:{self.port}/people", params={"name": name, "group": groups}, timeout=WAIT_SECONDS_MAX).raise_for_status()
+
+    def remove(self, name):
+        requests.delete(f"http://127.0.0.1:{self.port}/people", params={"name": name}, timeout=WAIT_SECONDS_MAX).raise_for_status()
 
 
 class Browser(requests.Session):

@@ -480,7 +480,7 @@ settings! {
         roles: Option<String> = "";
         /// Whether a person signs in as the stored user that oidc.user_claim names, even an administrator.
         stored_users: bool = "false";
-        /// Milliseconds after which a person must sign in again. Changes at the provider apply only then.
+        /// Milliseconds after which a person must sign in again.
         session_ms: u32 = "28800000" in 1000 ..= 43200000;
     }
 

@@ -2,7 +2,7 @@
 //! random cookie, so that the page need not store the credentials.
 //!
 //! A session is kept in the memory of one member, so that an operator can sign in without a leader and with a full disk. It ends
-//! when the password or token that began it is no longer valid.
+//! when the password or token that began it is no longer valid. After a single sign-on, a [`StaffSession`] decides that.
 //!
 //! The cookie counts only together with the header `daybook-console`. A page of another origin cannot send that header, unless
 //! it is in `http.allowed_origins`, and then the cookie is ignored.
@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 use axum::Extension;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, header};
-use daybook_auth::{Identity, Operation, Resource, ResourceType};
+use daybook_auth::{Identity, Operation, Origin, Resource, ResourceType};
 use daybook_listen::route::{Client, Done, Json, Permission, Problem, Route, Routes, State};
 use parking_lot::Mutex;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::oidc::OidcProvider;
+use crate::oidc::{OidcProvider, StaffSession};
 
 pub(crate) const PATH: &str = "/session";
 pub(crate) const CONSOLE_HEADER: &str = "daybook-console";
@@ -51,8 +51,11 @@ pub(crate) struct Sessions {
     open: Mutex<HashMap<u128, Session>>,
 }
 
+#[derive(Clone)]
 struct Session {
     identity: Identity,
+    /// After a single sign-on, this has the current identity, and `identity` is only the first one.
+    staff: Option<Arc<StaffSession>>,
     ends: Instant,
 }
 
@@ -139,7 +142,7 @@ async fn sign_in(
         return Err(Problem::malformed("the header Authorization is missing; send a password or a token in it"));
     }
 
-    Ok((request.begin(&client, &headers)?, show(addresses, client, headers).await))
+    Ok((request.begin(&client, None, &headers)?, show(addresses, client, headers).await))
 }
 
 async fn sign_out(Extension(request): Extension<SessionRequest>, headers: HeaderMap) -> WithCookie<Done> {
@@ -156,9 +159,14 @@ pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterato
 
 impl SessionRequest {
     /// Replaces the session of the browser with one for `identity`.
-    pub fn begin(&self, identity: &Identity, headers: &HeaderMap) -> Result<SetCookie, Problem> {
+    pub fn begin(
+        &self,
+        identity: &Identity,
+        staff: Option<StaffSession>,
+        headers: &HeaderMap,
+    ) -> Result<SetCookie, Problem> {
         self.sessions.end(headers);
-        let id = self.sessions.begin(identity)?;
+        let id = self.sessions.begin(identity, staff)?;
         Ok(self.cookie(&self.sessions.cookie_name, &format!("{id:032x}"), headers))
     }
 
@@ -175,12 +183,26 @@ impl Sessions {
         Self { cookie_name: format!("daybook_session_{port}"), open: Mutex::default() }
     }
 
-    pub fn find(&self, headers: &HeaderMap) -> Option<Identity> {
-        self.ids(headers)
-            .find_map(|id| Some(self.open.lock().get(&id).filter(|each| each.is_valid())?.identity.clone()))
+    /// The user of a valid session that a cookie of the request names.
+    pub async fn find(&self, headers: &HeaderMap, from: Origin) -> Option<Identity> {
+        for session in self.named_in(headers) {
+            let identity = match session.staff {
+                Some(staff) => staff.identity(from).await,
+                None => Some(session.identity),
+            };
+            if let Some(identity) = identity.filter(|identity| identity.check().is_ok()) {
+                return Some(identity);
+            }
+        }
+        None
     }
 
-    fn begin(&self, identity: &Identity) -> Result<u128, Problem> {
+    fn named_in(&self, headers: &HeaderMap) -> Vec<Session> {
+        let sessions = self.ids(headers).filter_map(|id| self.open.lock().get(&id).cloned());
+        sessions.filter(|session| session.ends > Instant::now()).collect()
+    }
+
+    fn begin(&self, identity: &Identity, staff: Option<StaffSession>) -> Result<u128, Problem> {
         let mut open = self.open.lock();
         let now = Instant::now();
         open.retain(|_, session| session.ends > now);
@@ -199,7 +221,7 @@ impl Sessions {
         }
 
         let id = rand::random();
-        open.insert(id, Session { identity: identity.clone(), ends: now + LIFETIME });
+        open.insert(id, Session { identity: identity.clone(), staff: staff.map(Arc::new), ends: now + LIFETIME });
         Ok(id)
     }
 
@@ -211,11 +233,5 @@ impl Sessions {
 
     fn ids<'a>(&'a self, headers: &'a HeaderMap) -> impl Iterator<Item = u128> + 'a {
         cookies(headers, &self.cookie_name).filter_map(|value| u128::from_str_radix(value, 16).ok())
-    }
-}
-
-impl Session {
-    fn is_valid(&self) -> bool {
-        self.ends > Instant::now() && self.identity.check().is_ok()
     }
 }

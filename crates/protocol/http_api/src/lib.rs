@@ -10,7 +10,7 @@
 //!
 //! - Connections: `listener.rs`, `paced_stream.rs`, `unread_body.rs`.
 //! - Signing in, and the permission of each route: `sign_in_and_authorize.rs`, `browser_session.rs`, `refusal.rs`.
-//! - Signing in to the console by OpenID Connect: `oidc.rs`, `oidc/provider.rs`.
+//! - Signing in to the console by OpenID Connect: `oidc.rs`, `oidc/provider.rs`, `oidc/staff_session.rs`.
 //! - The listener for end users: `end_users.rs`.
 //! - Pages of other origins: `allowed_origins.rs`, `origin_and_host.rs`.
 //! - Users, roles, tokens and access rules: `access.rs`.

@@ -3,12 +3,15 @@
 //! 1. The console sends `POST /oidc`. It gets the address of the provider's page, and a cookie with an [`Attempt`].
 //! 2. The person signs in at the provider, which sends the browser back to the console with a code and the state.
 //! 3. The console sends both to `PUT /oidc`. If the cookie has that state, the member exchanges the code for the claims
-//!    of the person, and begins a browser session.
+//!    of the person, and begins a browser session. `oidc/staff_session.rs` keeps these claims current.
 //!
 //! Only the browser keeps the attempt. So clients that have not signed in occupy no memory, and any member can do step 3.
 //! The cookie needs no signature: a code is useless without the PKCE verifier for which the provider has issued it.
 
 mod provider;
+mod staff_session;
+
+use std::sync::Arc;
 
 use axum::Extension;
 use axum::http::{HeaderMap, StatusCode};
@@ -18,6 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use self::provider::{Attempt, OidcError};
 pub use self::provider::{InvalidOidcOptions, OidcOptions, OidcProvider};
+pub(crate) use self::staff_session::StaffSession;
 use crate::browser_session::{SessionRequest, WithCookie, cookies};
 
 /// The path of the routes. It has one segment, so that a browser gives the cookies of this path and of `/session` the
@@ -94,15 +98,16 @@ async fn finish(
     let (provider, staff) = request.oidc.as_ref().zip(access.staff()).ok_or(OidcError::NotConfigured)?;
 
     let attempt = cookies(&headers, ATTEMPT_COOKIE).filter_map(attempt_in).find(|each| each.state == returned.state);
-    let claims = match attempt {
+    let finished = match attempt {
         Some(attempt) => provider.finish(&returned.console_url, attempt, returned.code, staff).await,
         None => Err(OidcError::OtherBrowser),
     };
-    let claims = claims.inspect_err(|error| access.record_failed_sign_in(client.origin(), &error.to_string()))?;
+    let (person, grant) =
+        finished.inspect_err(|error| access.record_failed_sign_in(client.origin(), &error.to_string()))?;
 
-    let identity = access.sign_in_staff(client.origin(), &claims, provider.session_ms());
-    let identity = identity.map_err(|error| refused(error.to_string()))?;
-    Ok((request.begin(&identity, &headers)?, Json(Done {})))
+    let begun = StaffSession::begin(Arc::clone(provider), access, client.origin(), &person, grant);
+    let (identity, session) = begun.map_err(|error| refused(error.to_string()))?;
+    Ok((request.begin(&identity, Some(session), &headers)?, Json(Done {})))
 }
 
 fn attempt_in(cookie: &str) -> Option<Attempt> {
@@ -120,7 +125,10 @@ impl From<OidcError> for Problem {
         match error {
             OidcError::NotConfigured | OidcError::UnknownConsole(_) => Self::malformed(detail),
             OidcError::Unavailable(_) => Self::unavailable(detail),
-            OidcError::OtherBrowser | OidcError::CodeRefused(_) | OidcError::InvalidAnswer(_) => refused(detail),
+            OidcError::OtherBrowser
+            | OidcError::CodeRefused(_)
+            | OidcError::RefreshRefused(_)
+            | OidcError::InvalidAnswer(_) => refused(detail),
         }
     }
 }

@@ -279,7 +279,7 @@ impl Admission {
     ) -> Result<Identity, SignInError> {
         let access = &self.site.access;
         let Some(authorization) = authorization.filter(|_| !access.is_open()) else {
-            return match (self.site.sessions.find(headers), &self.remote.certificate_user) {
+            return match (self.site.sessions.find(headers, from).await, &self.remote.certificate_user) {
                 (Some(identity), _) => Ok(identity.connecting_from(from)),
                 (None, Some(user)) => access.sign_in_certificate(from, user),
                 (None, None) => Ok(self.anonymous_from(from)),

@@ -1,8 +1,8 @@
 //! The requests to an OpenID Connect provider, at which people sign in to the console.
 //!
 //! This file discovers the provider's endpoints and keys, builds the address of its sign-in page, and exchanges the
-//! code that the browser brings back for the verified claims of the person. The crate `openidconnect` builds the
-//! requests, and verifies the ID token.
+//! code that the browser brings back for the verified claims of the person. Later, it exchanges the refresh token
+//! for the current claims. The crate `openidconnect` builds the requests, and verifies the ID token.
 
 use std::error::Error;
 use std::fmt;
@@ -14,14 +14,16 @@ use daybook_auth::TokenUsers;
 use daybook_net::ClientTls;
 use daybook_net::http::{self, RequestError, with_causes};
 use futures::future::BoxFuture;
-use openidconnect::core::{CoreAuthPrompt, CoreAuthenticationFlow, CoreClient, CoreIdToken, CoreProviderMetadata};
+use openidconnect::core::{
+    CoreAuthPrompt, CoreAuthenticationFlow, CoreClient, CoreIdToken, CoreProviderMetadata, CoreTokenResponse,
+};
 use openidconnect::url::{Host, Url};
 use openidconnect::{
     AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet,
-    EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier,
-    RedirectUrl, RequestTokenError, Scope, TokenResponse,
+    EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce, NonceVerifier, OAuth2TokenResponse, PkceCodeChallenge,
+    PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope, TokenResponse,
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tokio::sync::{Mutex, Semaphore};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,6 +80,21 @@ pub(crate) struct Attempt {
     pub verifier: String,
 }
 
+/// What the provider has said about a person.
+pub(crate) struct Person {
+    pub claims: Value,
+    /// How long the access token that came with the claims is valid.
+    pub token_lifetime: Option<Duration>,
+}
+
+/// The provider's permission to ask for the claims of one person again.
+pub(crate) struct Grant {
+    refresh_token: RefreshToken,
+    /// The claim `sub`, which a refresh must not change.
+    subject: Value,
+    console_url: String,
+}
+
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum OidcError {
     #[error("this server has no OpenID Connect provider; set oidc.issuer")]
@@ -90,6 +107,8 @@ pub(crate) enum OidcError {
     Unavailable(String),
     #[error("the provider has refused the code: {0:.300}; sign in again, or check oidc.client_secret")]
     CodeRefused(String),
+    #[error("the provider has refused the refresh token: {0:.300}; sign in again")]
+    RefreshRefused(String),
     #[error("the answer of the provider is not valid: {0:.300}")]
     InvalidAnswer(String),
 }
@@ -158,7 +177,7 @@ impl OidcProvider {
         attempt: Attempt,
         code: String,
         staff: &TokenUsers,
-    ) -> Result<Value, OidcError> {
+    ) -> Result<(Person, Option<Grant>), OidcError> {
         let _permit = self.exchanges.acquire().await.map_err(unavailable)?;
         let client = self.client(console_url, METADATA_AGE_MAX).await?;
         let request = client.exchange_code(AuthorizationCode::new(code)).map_err(unavailable)?;
@@ -172,8 +191,59 @@ impl OidcProvider {
         let client = self.client(console_url, Duration::ZERO).await?;
         let id_token = tokens.id_token().ok_or_else(|| OidcError::InvalidAnswer("it has no ID token".to_owned()))?;
         let claims = verified_claims(&client, id_token, &Nonce::new(attempt.nonce))?;
+        let claims = self.with_user_info(&client, &tokens, claims, staff).await?;
 
-        // Some providers put only the subject into the ID token (OpenID Connect Core, section 5.4).
+        let grant = tokens.refresh_token().map(|token| Grant {
+            refresh_token: token.clone(),
+            subject: claims["sub"].clone(),
+            console_url: console_url.to_owned(),
+        });
+        Ok((Person { claims, token_lifetime: tokens.expires_in() }, grant))
+    }
+
+    /// Asks for the current claims of a person. If the provider replaces the refresh token, `grant` gets the new one,
+    /// even if a later step fails.
+    pub(crate) async fn refresh(&self, grant: &mut Grant, staff: &TokenUsers) -> Result<Person, OidcError> {
+        let client = self.client(&grant.console_url, METADATA_AGE_MAX).await?;
+        let request = client.exchange_refresh_token(&grant.refresh_token).map_err(unavailable)?;
+        let tokens = request.request_async(&self.http).await.map_err(|error| match error {
+            RequestTokenError::ServerResponse(refusal) if !is_temporary(refusal.error().as_ref()) => {
+                OidcError::RefreshRefused(refusal.to_string())
+            }
+            other => unavailable(other),
+        })?;
+        if let Some(token) = tokens.refresh_token() {
+            grant.refresh_token = token.clone();
+        }
+
+        // The answer need not have an ID token, and that need not have a nonce (OpenID Connect Core, section 12.2).
+        let claims = match tokens.id_token().map(|token| (token, verified_claims(&client, token, any_nonce))) {
+            Some((_, Ok(claims))) => claims,
+            // The provider can have replaced its keys since the last discovery.
+            Some((token, Err(_))) => {
+                let rediscovered = self.client(&grant.console_url, Duration::ZERO).await?;
+                verified_claims(&rediscovered, token, any_nonce)?
+            }
+            None if client.user_info_url().is_some() => json!({ "sub": grant.subject }),
+            None => return Err(OidcError::InvalidAnswer("it has no ID token".to_owned())),
+        };
+        if claims["sub"] != grant.subject {
+            return Err(OidcError::InvalidAnswer("the new ID token has another subject".to_owned()));
+        }
+
+        let claims = self.with_user_info(&client, &tokens, claims, staff).await?;
+        Ok(Person { claims, token_lifetime: tokens.expires_in() })
+    }
+
+    /// Adds the claims of the user info endpoint if `claims` lack the name or the groups. Some providers put only the
+    /// subject into the ID token (OpenID Connect Core, section 5.4).
+    async fn with_user_info(
+        &self,
+        client: &DiscoveredClient,
+        tokens: &CoreTokenResponse,
+        claims: Value,
+        staff: &TokenUsers,
+    ) -> Result<Value, OidcError> {
         let Some(url) = client.user_info_url().filter(|_| !staff.are_complete(&claims)) else { return Ok(claims) };
         let request = self.http.0.get(url.as_str()).bearer_auth(tokens.access_token().secret());
         let mut all: Map<String, Value> = http::fetch_json(request, ANSWER_BYTES_MAX).await.map_err(unavailable)?;
@@ -232,12 +302,25 @@ impl<'c> AsyncHttpClient<'c> for HttpClient {
 
 /// Checks the signature, the issuer, the audience, the expiry and the nonce. The library returns only the claims that it
 /// knows, so all are then read from the text of the token.
-fn verified_claims(client: &DiscoveredClient, token: &CoreIdToken, nonce: &Nonce) -> Result<Value, OidcError> {
+fn verified_claims(
+    client: &DiscoveredClient,
+    token: &CoreIdToken,
+    nonce: impl NonceVerifier,
+) -> Result<Value, OidcError> {
     token.claims(&client.id_token_verifier(), nonce).map_err(|error| OidcError::InvalidAnswer(with_causes(&error)))?;
 
     let payload = token.to_string().split('.').nth(1).and_then(|part| BASE64_URL_SAFE_NO_PAD.decode(part).ok());
     let claims = payload.and_then(|json| serde_json::from_slice(&json).ok());
     claims.ok_or_else(|| OidcError::InvalidAnswer("the ID token is not a JWT".to_owned()))
+}
+
+fn any_nonce(_: Option<&Nonce>) -> Result<(), String> {
+    Ok(())
+}
+
+/// Whether an error code of OAuth describes a failure of the provider, and not a decision about the person.
+fn is_temporary(code: &str) -> bool {
+    matches!(code, "server_error" | "temporarily_unavailable")
 }
 
 /// Whether others on the network can neither read nor change a request to `url`.
