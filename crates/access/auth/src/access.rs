@@ -24,7 +24,7 @@ use daybook_world::{Clock, RealClock};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::audit::{AuditEvent, AuditQueue, AuditResult, SIGN_IN};
+use crate::audit::{AuditEvent, AuditForwarder, AuditQueue, AuditResult, SIGN_IN};
 use crate::catch_up::CatchUp;
 use crate::failure_limit::FailureLimit;
 use crate::identity::{Identity, Proof, SignedIn};
@@ -132,14 +132,9 @@ impl Access {
         Self::with_audit(shard.into(), options, AuditQueue::default())
     }
 
-    /// Like [`Self::new`], for another process of the node, which does not write audit records itself. `forward` must
-    /// pass each event to the node's [`Self::record`].
-    pub fn auditing_to(
-        shard: ShardClient,
-        options: AccessOptions,
-        forward: impl Fn(AuditEvent) + Send + Sync + 'static,
-    ) -> Self {
-        Self::with_audit(shard, options, AuditQueue::forwarding(Box::new(forward)))
+    /// Like [`Self::new`], for another process of the node, which does not write audit records itself.
+    pub fn auditing_to(shard: ShardClient, options: AccessOptions, forward: impl AuditForwarder) -> Self {
+        Self::with_audit(shard, options, AuditQueue::forwarding(Arc::new(forward)))
     }
 
     fn with_audit(shard: ShardClient, options: AccessOptions, audit: AuditQueue) -> Self {

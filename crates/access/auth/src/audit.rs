@@ -1,7 +1,9 @@
 //! Records sign-ins, denials and administrative changes in the topic `_audit`.
 //!
-//! A request must not wait for its record. Otherwise a client without credentials could cause an fsync with each
-//! attempt, and a full disk would stop reads. So a background task writes the records in batches.
+//! A denial or a sign-in must not wait for its record. Otherwise a client without credentials could cause an fsync with
+//! each attempt, and a full disk would stop reads. So a background task, the *writer*, writes the records in batches.
+//! A request that has made a change calls [`Access::flush_audit`] before it answers, so that a crash cannot lose the
+//! record of an acknowledged change.
 //!
 //! A request only adds to a bounded queue in memory. Each [`Class`] of events has its own limits, so that it cannot displace the
 //! others. Equal events that wait together become one record with a count, unless they are changes. Dropped records are counted
@@ -13,16 +15,18 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use daybook_command::AppendAudit;
+use daybook_command::{AppendAudit, ProposeError};
 use daybook_record::{BatchBuilder, Compression};
 use daybook_types::{TimestampMs, TopicId};
 use indexmap::IndexMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot, watch};
 use uuid::Uuid;
 
 use crate::{Access, Origin, Resource};
@@ -40,6 +44,8 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// The pause between writes, which limits what denied clients can make the log write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change waits for its record. It is longer than an election, and shorter than the timeouts of clients.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -83,16 +89,38 @@ struct AuditRecord<'a> {
     node: u32,
 }
 
+/// The process that writes the audit records of this one. Both methods may block.
+pub trait AuditForwarder: Send + Sync + 'static {
+    /// Calls [`Access::record`] in that process.
+    fn record(&self, event: AuditEvent);
+    /// Calls [`Access::flush_audit`] in that process.
+    fn flush(&self) -> Result<(), ProposeError>;
+}
+
 #[derive(Default)]
 pub(crate) struct AuditQueue {
     waiting: Mutex<Waiting>,
     added: Notify,
+    /// Ends the pause of the writer.
+    flush_requested: Notify,
+    /// False before the node serves clients, and in a command that changes the data of a stopped node.
+    has_writer: AtomicBool,
+    writer: watch::Sender<WriterState>,
     /// If set, it receives the events, and the queue stays empty.
-    forward: Option<Box<dyn Fn(AuditEvent) + Send + Sync>>,
+    forward: Option<Arc<dyn AuditForwarder>>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum WriterState {
+    #[default]
+    Writing,
+    /// The log has refused the last batch for lack of space.
+    DiskFull,
+    Stopped,
 }
 
 impl AuditQueue {
-    pub fn forwarding(forward: Box<dyn Fn(AuditEvent) + Send + Sync>) -> Self {
+    pub fn forwarding(forward: Arc<dyn AuditForwarder>) -> Self {
         Self { forward: Some(forward), ..Self::default() }
     }
 }
@@ -104,6 +132,8 @@ struct Waiting {
     /// By class.
     used: [Used; 3],
     dropped: u64,
+    /// One for each request that waits until these events and all earlier ones are written.
+    flushes: Vec<oneshot::Sender<()>>,
 }
 
 #[derive(Default)]
@@ -172,7 +202,7 @@ impl AuditEvent {
 impl Access {
     /// Writes the audit records until `stop`, and then those that are left. A follower forwards them to the leader.
     pub async fn run(self, stop: impl Future<Output = ()>) {
-        let (stopping, mut is_stopping) = tokio::sync::watch::channel(false);
+        let (stopping, mut is_stopping) = watch::channel(false);
         let deadline = async {
             stop.await;
             stopping.send_replace(true);
@@ -180,18 +210,59 @@ impl Access {
         };
         let write = async {
             while !*is_stopping.borrow() {
+                self.0.audit.has_writer.store(true, Ordering::Relaxed);
                 self.write_waiting().await;
                 tokio::select! {
                     _ = async { tokio::join!(tokio::time::sleep(WRITE_INTERVAL), self.0.audit.added.notified()) } => {}
+                    () = self.0.audit.flush_requested.notified() => {}
                     _ = is_stopping.changed() => {}
                 }
             }
             self.write_waiting().await;
         };
         tokio::select! {
-            () = write => {}
+            // If `stop` is ready at once, this call only writes what is left, and no later change waits for it.
+            biased;
             () = deadline => tracing::warn!("stopping before the last audit records were written"),
+            () = write => {}
         }
+        self.0.audit.writer.send_replace(WriterState::Stopped);
+    }
+
+    /// Waits until the log has the records that were queued before this call. Call it after a successful change, and
+    /// before its answer.
+    ///
+    /// While the disk is full, it succeeds although the records are still in the queue. The log then refuses records,
+    /// but an operator must be able to delete topics and to revoke rights.
+    ///
+    /// # Errors
+    /// `Unknown` if the log is unavailable. The records stay in the queue.
+    pub async fn flush_audit(&self) -> Result<(), ProposeError> {
+        let queue = &self.0.audit;
+        if !self.0.options.audit || self.is_open() {
+            return Ok(());
+        }
+        if let Some(forward) = queue.forward.clone() {
+            return tokio::task::spawn_blocking(move || forward.flush()).await.unwrap_or(Err(ProposeError::Unknown));
+        }
+        if !queue.has_writer.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        let written = queue.waiting.lock().add_flush();
+        queue.flush_requested.notify_one();
+        let mut writer = queue.writer.subscribe();
+        let is_disk_full = async {
+            let state = writer.wait_for(|state| *state != WriterState::Writing).await;
+            state.is_ok_and(|state| *state == WriterState::DiskFull)
+        };
+        let may_answer = tokio::select! {
+            biased;
+            written = written => written.is_ok(),
+            is_disk_full = is_disk_full => is_disk_full,
+            () = tokio::time::sleep(FLUSH_TIMEOUT) => false,
+        };
+        if may_answer { Ok(()) } else { Err(ProposeError::Unknown) }
     }
 
     /// An open node records nothing, because it does not know who its clients are.
@@ -204,7 +275,7 @@ impl Access {
     /// Queues an event for the audit topic.
     pub fn record(&self, event: AuditEvent) {
         if let Some(forward) = &self.0.audit.forward {
-            return forward(event);
+            return forward.record(event);
         }
 
         let now = self.now();
@@ -213,7 +284,17 @@ impl Access {
     }
 
     async fn write_waiting(&self) {
-        let Waiting { mut events, dropped, .. } = std::mem::take(&mut *self.0.audit.waiting.lock());
+        let mut waiting = std::mem::take(&mut *self.0.audit.waiting.lock());
+        let flushes = std::mem::take(&mut waiting.flushes);
+        self.write_events(waiting).await;
+        for flush in flushes {
+            // The request can have ended meanwhile.
+            let _ = flush.send(());
+        }
+    }
+
+    async fn write_events(&self, waiting: Waiting) {
+        let Waiting { mut events, dropped, .. } = waiting;
         if dropped > 0 {
             let event = AuditEvent::new(self.internal().origin(), "", "drop_audit_records", None, AuditResult::Failed);
             events.insert((event, 0), (self.now(), dropped));
@@ -248,7 +329,11 @@ impl Access {
         let shard = &self.0.shard;
         let command = AppendAudit { new_topic: TopicId(Uuid::new_v4()), batch };
         loop {
-            if let Ok(applied) = shard.propose(command.clone()).await {
+            let proposed = shard.propose(command.clone()).await;
+            let is_disk_full = matches!(proposed, Err(ProposeError::DiskFull));
+            self.0.audit.writer.send_replace(if is_disk_full { WriterState::DiskFull } else { WriterState::Writing });
+
+            if let Ok(applied) = proposed {
                 if let Err(refusal) = applied.answer {
                     count_dropped(records);
                     tracing::error!(%refusal, records, "cannot write audit records");
@@ -261,6 +346,14 @@ impl Access {
 }
 
 impl Waiting {
+    fn add_flush(&mut self) -> oneshot::Receiver<()> {
+        // While the writer cannot write, this keeps the list as short as the number of waiting requests.
+        self.flushes.retain(|flush| !flush.is_closed());
+        let (flush, written) = oneshot::channel();
+        self.flushes.push(flush);
+        written
+    }
+
     fn add(&mut self, mut event: AuditEvent, time: TimestampMs) {
         let class = event.class();
         let used = &mut self.used[class as usize];

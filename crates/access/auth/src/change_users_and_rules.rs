@@ -209,7 +209,8 @@ impl Identity {
             }
             result
         });
-        recorded.await.map_err(|_| ProposeError::Unknown)?
+        recorded.await.map_err(|_| ProposeError::Unknown)??;
+        Ok(self.access().flush_audit().await?)
     }
 }
 

@@ -383,7 +383,7 @@ impl Identity {
         }
     }
 
-    /// Records an administrative change, or with `error` the attempt. Never blocks.
+    /// Records an administrative change, or with `error` the attempt. [`Access::flush_audit`] waits for the record.
     pub fn audit_change(&self, action: &str, resource: Resource<'_>, error: Option<&dyn Display>) {
         self.audit_definition(action, resource, None, error);
     }

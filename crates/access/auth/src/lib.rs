@@ -34,7 +34,7 @@ mod topic_decisions;
 
 pub use access::{Access, AccessOptions, Origin, SignInError};
 pub use api_token::NewApiToken;
-pub use audit::AuditEvent;
+pub use audit::{AuditEvent, AuditForwarder};
 pub use change_users_and_rules::ChangeError;
 pub use daybook_command::{
     AccessRefusal, Acl, Grantee, Limit, Operation, PatternType, Permission, Privilege, PutUser, ResourceType,

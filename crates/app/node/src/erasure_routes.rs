@@ -395,11 +395,15 @@ async fn erase(
 ) -> Result<Json<EraseAnswer>, Problem> {
     let audited = async move {
         let action = if request.dry_run { "plan_erasure" } else { "erase" };
+        let is_change = !request.dry_run;
         let topic = request.topic.clone();
         let answer = api.erase(client.name(), request).await;
 
         let error = answer.as_ref().err().map(Problem::detail);
         client.audit_change(action, Resource::topic(&topic), error.as_ref().map(|error| error as _));
+        if is_change && answer.is_ok() {
+            client.access().flush_audit().await.map_err(Problem::from)?;
+        }
         answer
     };
     detached(audited).await?.map(Json)

@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use daybook_account::ProcessLimits;
-use daybook_auth::Access;
+use daybook_auth::{Access, AuditEvent, AuditForwarder};
+use daybook_command::ProposeError;
 use daybook_handle::ShardClient;
 use daybook_net::ipc::{Link, SharedCounters};
 use daybook_session::{STACK_BYTES, Sql, SqlOptions, SqlParts};
@@ -153,9 +154,7 @@ async fn serve(
         sinks.clone().map(|local| Arc::new(MemberSinks { local, shard: shard.clone(), node: node.clone() }) as _);
 
     // The node queues the audit records, so that a client cannot remove them by ending this process.
-    let audit_link = Arc::clone(&link);
-    let audit = move |event| audit_link.call(ToNode::audit(event)).unwrap_or_else(|error| node_lost(error));
-    let access = Access::auditing_to(shard.clone(), start.access, audit);
+    let access = Access::auditing_to(shard.clone(), start.access, NodeClient(Arc::clone(&link)));
     let files = file_options(settings, start.own_bucket.clone());
     let options =
         SqlOptions { files, suspended_users: start.suspended_users, ..sql_options(settings, start.memory_bytes_max) };
@@ -276,6 +275,16 @@ fn keep_awake(runtime: Handle, heartbeat: &'static AtomicU64) -> io::Result<()> 
             runtime.spawn(async move { heartbeat.fetch_add(1, Ordering::Relaxed) });
         }
     })
+}
+
+impl AuditForwarder for NodeClient {
+    fn record(&self, event: AuditEvent) {
+        self.0.call(ToNode::audit(event)).unwrap_or_else(|error| node_lost(error))
+    }
+
+    fn flush(&self) -> Result<(), ProposeError> {
+        self.0.call(ToNode::flush_audit()).unwrap_or_else(|error| node_lost(error))
+    }
 }
 
 fn node_lost(error: io::Error) -> ! {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_auth::{Access, AuditEvent};
+use daybook_command::ProposeError;
 use daybook_connector_statements::sink::Verification;
 use daybook_connector_statements::source::{
     CaughtUp, Polled, SourceControl, SourceDefinition, SourceStatus, TableName, UpstreamCounter, UpstreamTable,
@@ -46,6 +47,7 @@ daybook_net::ipc::requests! {
     node: &NodeServices;
 
     Audit fn audit(event: AuditEvent) -> () = node.access.record(event);
+    FlushAudit fn flush_audit() -> Result<(), ProposeError> = node.runtime.block_on(node.access.flush_audit());
     ViewReports fn view_reports(reports: Vec<(String, ViewReport)>) -> () = *node.view_reports.lock() = reports;
     StoredOffsets fn stored_offsets(stored: StoredOffsets) -> () = node.holds.set_own(stored);
     Sample fn sample() -> Arc<Sample> = node.sampler.wait().current();

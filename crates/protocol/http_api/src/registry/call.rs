@@ -202,6 +202,9 @@ impl Call {
                 let subject = self.path.subject.as_str();
                 let resource = if subject == WHOLE_REGISTRY { Resource::CLUSTER } else { Resource::subject(subject) };
                 self.caller.audit_change(action, resource, result.as_ref().err().map(|error| error as &dyn Display));
+                if result.is_ok() {
+                    self.caller.access().flush_audit().await?;
+                }
             }
 
             // The error must not name a topic that the client may not describe.

@@ -52,7 +52,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteReco
             None => Err(ErrorCode::UnknownServerError),
         }
     });
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut topics: Vec<DeleteRecordsTopicResult> = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().zip(results.by_ref()).map(|(asked, result)| {
             if result != Err(ErrorCode::TopicAuthorizationFailed) {
@@ -65,6 +65,14 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: DeleteReco
         });
         let partitions = partitions.collect();
         topics.push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
+    }
+
+    let has_deleted = topics.iter().any(|topic| topic.partitions.iter().any(|partition| partition.error_code == 0));
+    if has_deleted && let Err(error) = caller.identity.access().flush_audit().await {
+        for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|each| each.error_code == 0) {
+            partition.error_code = error_code::code(Some(error_code::of_propose(&error)));
+            partition.low_watermark = INVALID_LOW_WATERMARK;
+        }
     }
     DeleteRecordsResponse::default().with_topics(topics)
 }

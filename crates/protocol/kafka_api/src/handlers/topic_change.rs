@@ -35,7 +35,7 @@ pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Comman
 
     let allowed = Vec::from_iter(commands.iter().filter(|command| !is_refused(command)));
     let mut proposed = propose(broker, &catalog, &allowed).await.into_iter();
-    let results = Vec::from_iter(commands.iter().filter_map(|command| match is_refused(command) {
+    let mut results = Vec::from_iter(commands.iter().filter_map(|command| match is_refused(command) {
         true => Some(Err(Refusal::new(ErrorCode::PolicyViolation, NotOnVoters.to_string()))),
         false => proposed.next(),
     }));
@@ -44,6 +44,13 @@ pub(super) async fn apply(broker: &Broker, caller: &Caller, commands: Vec<Comman
         let (action, resource) = audited_as(&catalog, command);
         // Only the code, because a message may quote the value of a config.
         caller.audit(action, resource, &result.as_ref().map_err(|refusal| refusal.error));
+    }
+    if results.iter().any(Result::is_ok)
+        && let Err(error) = caller.identity.access().flush_audit().await
+    {
+        for result in results.iter_mut().filter(|result| result.is_ok()) {
+            *result = Err(Refusal::new(error_code::of_propose_to_controller(&error), error.to_string()));
+        }
     }
     results
 }

@@ -26,7 +26,7 @@ use daybook_types::{Offset, PartitionIndex};
 
 use self::condition::Condition;
 use crate::authorize::privileges::Privileges;
-use crate::context::define_error::permission_denied;
+use crate::context::define_error::{permission_denied, propose};
 use crate::context::erase_control::{ErasedRecords, RecordsToErase};
 use crate::execute::answer::{Answer, Described};
 use crate::execute::session_state::SessionState;
@@ -73,6 +73,7 @@ pub(crate) async fn execute_erase(
     let erased = erased.await.map_err(|error| SqlError::internal(error.to_string()))??;
     if let Some(lsn) = erased.lsn {
         session.saw(lsn).await;
+        session.shared.access.flush_audit().await.map_err(|error| propose(&error))?;
     }
 
     remarks.into_iter().for_each(|remark| session.at.notices.push(remark));

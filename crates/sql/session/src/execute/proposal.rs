@@ -54,6 +54,9 @@ where
         applied
     });
     let applied = recorded.await.unwrap_or(Err(ProposeError::Unknown)).map_err(|error| propose(&error))?;
+    if applied.answer.is_ok() {
+        session.shared.access.flush_audit().await.map_err(|error| propose(&error))?;
+    }
     Ok((applied.lsn, applied.answer))
 }
 

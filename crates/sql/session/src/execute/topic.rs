@@ -46,6 +46,7 @@ pub(crate) async fn create_topic(session: &mut SessionState, topic: &NewTopic) -
     match applied.answer {
         Ok(()) => {
             session.privileges.identity.audit_change("create_topic", Resource::topic(&topic.name), None);
+            session.shared.access.flush_audit().await.map_err(|error| propose(&error))?;
             Ok(done(TAG))
         }
         Err(error @ TopicRefusal::Exists { .. }) if topic.if_not_exists => {
@@ -91,6 +92,7 @@ pub(crate) async fn alter_topic(session: &mut SessionState, alter: &AlterTopic) 
         applied.answer.map_err(refused)?;
         session.privileges.identity.audit_change("alter_configs", resource(), None);
         session.saw(applied.lsn).await;
+        session.shared.access.flush_audit().await.map_err(|error| propose(&error))?;
     }
     if let Some(total) = total.filter(|total| *total > topic.partitions) {
         let applied = session.writing_shard().propose(CreatePartitions { id, total }).await;
@@ -98,6 +100,7 @@ pub(crate) async fn alter_topic(session: &mut SessionState, alter: &AlterTopic) 
         applied.answer.map_err(refused)?;
         session.privileges.identity.audit_change("create_partitions", resource(), None);
         session.saw(applied.lsn).await;
+        session.shared.access.flush_audit().await.map_err(|error| propose(&error))?;
     }
     Ok(done(ALTER_TAG))
 }

@@ -84,8 +84,12 @@ pub(crate) async fn commit_rows(
     let identity = session.privileges.identity.clone();
     let task = tokio::spawn(async move {
         let committed = commit.run(rows.writes.unwrap_or_else(|| Writes::new(Default::default()))).await;
+        let must_flush = committed.is_ok() && !audited.is_empty();
         for change in audited {
             change.record(&identity, committed.as_ref().err().map(|error| error as _));
+        }
+        if must_flush {
+            identity.access().flush_audit().await.map_err(CommitError::Propose)?;
         }
         committed
     });
