@@ -82,6 +82,10 @@ pub struct TargetKind {
     pub options: &'static [&'static str],
     /// The options that decide which server is used, and as which user.
     pub address_options: &'static [&'static str],
+    /// The options that say where the rows are. If one of them changes, the sink no longer updates the earlier location,
+    /// and erasures report it. The log stores a hash of their values. Each option has its own place in the input of that
+    /// hash, which is given first and must never change.
+    pub location_options: &'static [(usize, &'static str)],
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide_secrets.rs`).
     pub secret_options: &'static [&'static str],
     /// For a sink with several tables, changes the options of one table so that they name its own target. The runtime calls

@@ -55,6 +55,7 @@ pub const KIND: TargetKind = TargetKind {
         "format",
     ],
     address_options: &["brokers", "tls", "sasl_mechanism", "user", "registry_url", "registry_user"],
+    location_options: &[],
     secret_options: &["password", "token", "registry_password"],
     name_target: connect::name_target,
     targets,

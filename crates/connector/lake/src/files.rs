@@ -41,6 +41,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: true,
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
     address_options: &["endpoint", "region", "access_key_id", "azure_account"],
+    location_options: &[],
     secret_options: &[
         "secret_access_key",
         "session_token",

@@ -75,6 +75,7 @@ pub const KIND: TargetKind = TargetKind {
         "auth",
         "signing_name",
     ],
+    location_options: &[(5, "table")],
     secret_options: &[
         "token",
         "client_secret",

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use daybook_command::{SinkChange, UpdateSink};
 use daybook_connector_api::sink::{
-    Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, TargetGroup, WriteVersion,
+    Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, TargetGroup, TargetKind, WriteVersion,
 };
 use daybook_connector_statements::recent_errors::{RecentError, RecentErrors};
 use daybook_connector_statements::sink::{SinkOptions, SinkState, WrittenLocations, without_credentials};
@@ -37,9 +37,8 @@ use crate::fault::Fault;
 use crate::table_progress::ProgressOfTables;
 use crate::view_changelog::ViewChangelog;
 
-/// The options that say where the rows are, in the kinds of targets that an erasure can clean. If one of them changes,
-/// the sink no longer updates the earlier location, and erasures report it. The log stores a hash of these values.
-const LOCATION_OPTIONS: [&str; 7] = ["connection", "database", "index", "prefix", "stream", "table", "url"];
+/// How many places of [`TargetKind::location_options`] are hashed as a list. The stored hashes depend on this number.
+const LISTED_PLACES: usize = 7;
 
 /// A sink retries every few seconds. If nothing else changes, the log gets the count of the repeats only this often.
 const REPEATS_INTERVAL_MS: i64 = 60_000;
@@ -191,18 +190,16 @@ impl SinkLog {
         .await
     }
 
-    /// Records the target and the columns of a connection. Call it before the first write.
+    /// Records the target and the columns of a connection. Call it before the first write. `kind` is `None` for a topic
+    /// of this cluster.
     pub async fn note_target(
         &self,
+        kind: Option<&TargetKind>,
         options: &SinkOptions,
         plans: &[&SinkPlan],
         dropped: BTreeMap<String, Vec<String>>,
     ) -> Result<(), Fault> {
-        // A new password does not change the target, and its hash must not be stored.
-        let location = LOCATION_OPTIONS.map(|name| options.text(name).map(|value| without_credentials(name, value)));
-        let schema = options.text("schema").unwrap_or_default();
-        let location = xxhash_rust::xxh3::xxh3_64(&[&to_json(&location)[..], schema.as_bytes()].concat());
-
+        let location = location_hash(kind.map(|kind| kind.location_options).unwrap_or_default(), options);
         let note = |Report { written, .. }: &mut Report| {
             written.begin(
                 location,
@@ -327,6 +324,22 @@ pub(crate) fn dropped_columns(target: &dyn TargetGroup, plans: &[SinkPlan]) -> B
     tables
         .filter_map(|(table, plan)| Some((prefix_of(plan), target.column_ids(table)?.dropped_from(&plan.table))))
         .collect()
+}
+
+/// Hashes the values of [`TargetKind::location_options`]. Those at the first places form a JSON list, with null for an
+/// unused place. The other values follow that list as plain text.
+pub(crate) fn location_hash(declared: &[(usize, &str)], options: &SinkOptions) -> u64 {
+    let mut listed: [Option<String>; LISTED_PLACES] = Default::default();
+    let mut following = String::new();
+    for &(place, name) in declared {
+        let Some(value) = options.text(name) else { continue };
+        match listed.get_mut(place) {
+            // A new password does not change the target, and its hash must not be stored.
+            Some(entry) => *entry = Some(without_credentials(name, value)),
+            None => following.push_str(value),
+        }
+    }
+    xxhash_rust::xxh3::xxh3_64(&[&to_json(&listed)[..], following.as_bytes()].concat())
 }
 
 fn prefix_of(plan: &SinkPlan) -> String {

@@ -330,7 +330,7 @@ impl Runner {
         let connection = self.claim(target, &plans, omitted, options, fenced_by).await?;
         let dropped = dropped_columns(&*connection.target, &plans);
         let all_plans = Vec::from_iter(plans.iter().chain(&omitted_plans));
-        self.log.note_target(&connection.options, &all_plans, dropped).await?;
+        self.log.note_target(kind, &connection.options, &all_plans, dropped).await?;
         self.write(connection, plans).await
     }
 

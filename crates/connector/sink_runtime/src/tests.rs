@@ -7,6 +7,7 @@ mod events;
 mod faults;
 mod finality;
 mod harness;
+mod locations;
 mod membership;
 mod memory_target;
 mod owners;

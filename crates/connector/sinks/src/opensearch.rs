@@ -50,6 +50,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: false,
     options: &["index", "refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
+    location_options: &[(2, "index"), (6, "url")],
     secret_options: &["password", "api_key", "token"],
     name_target,
     targets,

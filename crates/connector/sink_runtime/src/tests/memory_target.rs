@@ -18,6 +18,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
     keeps_earlier_rows: false,
     options: &["table", "interval", "format", "changes"],
     address_options: &["store"],
+    location_options: &[(5, "table")],
     secret_options: &[],
     targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
     name_target: |options, _, name| {
