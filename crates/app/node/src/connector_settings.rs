@@ -11,7 +11,7 @@ use daybook::SECRET_KEYS_FILE;
 use daybook_connector_api::sink::TargetKind;
 use daybook_connector_api::source::UpstreamKind;
 use daybook_connector_statements::options::SecretKeys;
-use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy};
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy, PositionOption};
 use daybook_connector_statements::source::SourceKind;
 use daybook_session::FileOptions;
 use daybook_settings::Settings;
@@ -44,6 +44,11 @@ pub(crate) fn source_kinds() -> Vec<SourceKind> {
 /// file does ([`TargetKind::keeps_earlier_rows`]).
 pub(crate) fn sink_keeps_earlier_rows(name: &str) -> bool {
     TARGET_KINDS.iter().any(|kind| kind.keeps_earlier_rows && kind.names.contains(&name))
+}
+
+/// The option that says where this kind of sink stores its position ([`TargetKind::position_option`]).
+pub(crate) fn sink_position_option(name: &str) -> Option<PositionOption> {
+    TARGET_KINDS.iter().find(|kind| kind.names.contains(&name))?.position_option
 }
 
 /// The options that `CREATE CONNECTION` accepts for each kind of sink and source. A *connection* is a named SQL object

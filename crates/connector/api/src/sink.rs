@@ -49,7 +49,9 @@ use uuid::Uuid;
 pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use column_ids::{ColumnIds, ColumnRename};
 pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
-pub use daybook_connector_statements::sink::{ColumnDescription, SinkTableName, TableCounters, TableDescription};
+pub use daybook_connector_statements::sink::{
+    ColumnDescription, PositionOption, SinkTableName, TableCounters, TableDescription,
+};
 pub use daybook_net::http::{exchange, with_causes};
 pub use error::TargetError;
 pub use group::{Delivery, RefusedRows, TargetGroup};
@@ -86,6 +88,8 @@ pub struct TargetKind {
     /// and erasures report it. The log stores a hash of their values. Each option has its own place in the input of that
     /// hash, which is given first and must never change.
     pub location_options: &'static [(usize, &'static str)],
+    /// The option that says where the position is stored, if a user can choose that.
+    pub position_option: Option<PositionOption>,
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide_secrets.rs`).
     pub secret_options: &'static [&'static str],
     /// For a sink with several tables, changes the options of one table so that they name its own target. The runtime calls

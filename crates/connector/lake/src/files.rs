@@ -42,6 +42,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
     address_options: &["endpoint", "region", "access_key_id", "azure_account"],
     location_options: &[],
+    position_option: None,
     secret_options: &[
         "secret_access_key",
         "session_token",

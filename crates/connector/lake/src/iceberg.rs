@@ -76,6 +76,7 @@ pub const KIND: TargetKind = TargetKind {
         "signing_name",
     ],
     location_options: &[(5, "table")],
+    position_option: None,
     secret_options: &[
         "token",
         "client_secret",

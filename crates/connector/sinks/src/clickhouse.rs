@@ -44,6 +44,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["database", "table", "commit_interval", "overwrite"],
     address_options: &["url", "user"],
     location_options: &[(1, "database"), (5, "table"), (6, "url")],
+    position_option: None,
     secret_options: &["password"],
     name_target: |options, _, name| fill_template(options, "table", "{table}", name),
     targets,

@@ -43,6 +43,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
     location_options: &[(3, "prefix"), (4, "stream"), (6, "url")],
+    position_option: None,
     secret_options: &["password"],
     name_target: layout::name_target,
     targets,

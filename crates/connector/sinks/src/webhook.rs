@@ -38,6 +38,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["path", "concurrency", "timeout", "changes"],
     address_options: &["url"],
     location_options: &[(6, "url")],
+    position_option: None,
     secret_options: &["secret", "authorization"],
     name_target,
     targets,

@@ -5,6 +5,7 @@
 //!
 //! - Statements, and what the log stores: `statement`, `definition`, `bound_options`
 //! - Running sinks and their inputs: `control`, `table`
+//! - Changes that would lose the position of a sink: `position_option`
 //! - Data that a sink no longer updates: `written`
 //! - Sinks that append events: `events`
 
@@ -13,6 +14,7 @@ pub mod events;
 mod bound_options;
 mod control;
 mod definition;
+mod position_option;
 mod statement;
 mod table;
 mod written;
@@ -24,6 +26,7 @@ pub use crate::options::{
 pub use bound_options::{BoundColumns, BoundExclusion, BoundOptions};
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, TableCounters, Verification};
 pub use definition::{ExcludedTable, LOAD_OPTION, SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use position_option::PositionOption;
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use table::{ColumnDescription, SinkTableName, TableDescription};
 pub use written::WrittenLocations;

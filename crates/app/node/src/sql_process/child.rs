@@ -327,6 +327,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         data_directory: Some(settings.data.clone()),
         source_kinds: source_kinds(),
         connection_kinds: connection_kinds(),
+        sink_position_option: crate::connector_settings::sink_position_option,
         sinks_require_connection: settings.sinks.require_connection,
         ..SqlOptions::default()
     }

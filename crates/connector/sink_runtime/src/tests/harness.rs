@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use arrow::util::display::array_value_to_string;
 use daybook_auth::{Access, AccessOptions};
-use daybook_connector_statements::sink::{ConnectorPolicy, SinkControl};
+use daybook_connector_statements::sink::{ConnectionKind, ConnectorPolicy, SinkControl};
 use daybook_session::{Answer, Session, Sql, SqlOptions, SqlParts};
 use daybook_test_shard::TestShard;
 use daybook_text::SqlError;
@@ -62,7 +62,16 @@ impl Node {
             views: views.clone(),
             sources: None,
             sinks: Some(Arc::new(sinks.clone())),
-            options: SqlOptions { wait_max: TEST_TIMEOUT, query_threads: 1, ..SqlOptions::default() },
+            options: SqlOptions {
+                wait_max: TEST_TIMEOUT,
+                query_threads: 1,
+                connection_kinds: vec![ConnectionKind {
+                    names: KINDS[0].names,
+                    options: KINDS[0].connection_options(),
+                }],
+                sink_position_option: |_| KINDS[0].position_option,
+                ..SqlOptions::default()
+            },
         });
         let session = sql.session(sql.access().internal(), "tester", "daybook", "tests");
         Self { sinks, store: store(&log.dir().to_string_lossy()), session, views, options, log }

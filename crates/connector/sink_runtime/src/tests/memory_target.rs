@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::sink::{
-    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, StoredRow, Target, TargetError,
-    TargetKind, TargetSpec, WriteVersion,
+    Contents, Delivery, Epoch, PositionOption, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, StoredRow, Target,
+    TargetError, TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_types::Lsn;
 use parking_lot::Mutex;
@@ -17,8 +17,9 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
     keeps_earlier_rows: false,
     options: &["table", "interval", "format", "changes"],
-    address_options: &["store"],
+    address_options: &["store", "positions"],
     location_options: &[(5, "table")],
+    position_option: Some(PositionOption { name: "positions", target: "table", address: "store" }),
     secret_options: &[],
     targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
     name_target: |options, _, name| {

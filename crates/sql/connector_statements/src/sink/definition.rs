@@ -27,8 +27,6 @@ pub const LOAD_OPTION: &str = "load";
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
-/// The options that say where a sink stores its position in another system, each with the option that names its target.
-const POSITION_OPTIONS: [(&str, &str); 2] = [("position_topic", "topic"), ("position_index", "index")];
 /// The options of any target that decide only how it is written. Every other one can direct a secret or rows to another location.
 const TUNING_OPTIONS: [&str; 20] = [
     "changes",
@@ -280,30 +278,9 @@ impl SinkDefinition {
             let message = format!("the option {FIRST_NAME_OPTION} of sink \"{}\" cannot be changed", self.name);
             return Err(SqlError::invalid_parameter(message).with_hint("drop the sink and create it again"));
         }
-        self.refuse_lost_position(&other)?;
 
         let Self { id, name, former_name, reloads, scope, .. } = self.clone();
         Ok(Self { id, name, former_name, reloads, scope, bound: self.bound_for(&other), ..other })
-    }
-
-    /// Fails if `other` has the same target, but stores its position elsewhere. It would find no position there, and so a
-    /// sink that appends would write all its records a second time.
-    fn refuse_lost_position(&self, other: &Self) -> Result<(), SqlError> {
-        // The prefix also matches the forms of an option that name a variable or a file, such as `topic_env`.
-        let is_changed = |option: &str| {
-            let before = self.options.iter().filter(|(name, _)| name.starts_with(option));
-            before.ne(other.options.iter().filter(|(name, _)| name.starts_with(option)))
-        };
-
-        for (position, target) in POSITION_OPTIONS {
-            if is_changed(position) && !is_changed(target) && self.connection == other.connection {
-                let message = format!("the option {position} of sink \"{}\" cannot be changed", self.name);
-                return Err(SqlError::invalid_parameter(message)
-                    .with_detail("the sink would no longer know which rows it has already written")
-                    .with_hint("drop the sink and create it again"));
-            }
-        }
-        Ok(())
     }
 
     /// Returns this sink with the input and the options of `other`, for `CREATE OR REPLACE`. A paused sink stays paused.

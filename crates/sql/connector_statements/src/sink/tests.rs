@@ -31,17 +31,6 @@ fn an_alteration_keeps_the_id_and_replaces_every_form_of_an_option() {
 }
 
 #[test]
-fn the_location_of_the_position_changes_only_with_the_target() {
-    let sink = SinkDefinition::parse("CREATE SINK s FROM v INTO kafka (topic = 'a', position_topic = 'p')").unwrap();
-    for refused in ["SET (position_topic = 'q')", "SET (position_topic_env = 'Q')", "RESET (position_topic)"] {
-        assert!(altered(&sink, refused).unwrap_err().message.contains("cannot be changed"), "{refused}");
-    }
-    for accepted in ["SET (position_topic = 'p', compression = 'zstd')", "SET (topic = 'b', position_topic = 'q')"] {
-        assert!(altered(&sink, accepted).is_ok(), "{accepted}");
-    }
-}
-
-#[test]
 fn another_address_or_target_needs_the_stored_secrets_again() {
     let text = "CREATE SINK s FROM v INTO kafka (brokers = 'a', tls = 'true', password = 'sesame', token_env = 'T')";
     let sink = SinkDefinition::parse(text).unwrap();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use daybook_connector_statements::options::SecretKeys;
-use daybook_connector_statements::sink::ConnectionKind;
+use daybook_connector_statements::sink::{ConnectionKind, PositionOption};
 use daybook_connector_statements::source::SourceKind;
 use daybook_files::FileOptions;
 
@@ -39,6 +39,8 @@ pub struct SqlOptions {
     pub source_kinds: Vec<SourceKind>,
     /// What `CREATE CONNECTION … TO` can name. A system can have one entry for sinks and one for sources.
     pub connection_kinds: Vec<ConnectionKind>,
+    /// For the name of a kind of sink, the option that says where it stores its position.
+    pub sink_position_option: fn(&str) -> Option<PositionOption>,
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
     pub files: FileOptions,
@@ -70,6 +72,7 @@ impl Default for SqlOptions {
             data_directory: None,
             source_kinds: Vec::new(),
             connection_kinds: Vec::new(),
+            sink_position_option: |_| None,
             sinks_require_connection: true,
             files: FileOptions::default(),
             suspended_users: BTreeMap::new(),

@@ -95,6 +95,21 @@ pub(super) fn connection_kinds<'a>(
     shared.options.connection_kinds.iter().filter(move |kind| kind.names.contains(&name))
 }
 
+/// Fails if a sink that uses the connection `stored` would no longer find its position with the options of `new`.
+pub(crate) fn refuse_lost_positions(
+    shared: &EngineContext,
+    definitions: &SqlCatalog,
+    stored: &CatalogItem,
+    new: &ConnectionDefinition,
+) -> Result<(), SqlError> {
+    let Some(option) = (shared.options.sink_position_option)(&new.kind) else { return Ok(()) };
+    let old = stored.connection()?;
+    for sink in definitions.users(&stored.name).filter_map(|user| user.sink().ok()) {
+        option.check_change((sink, Some(old)), (sink, Some(new)))?;
+    }
+    Ok(())
+}
+
 async fn create_connection(session: &mut SessionState, connection: &ConnectionDefinition) -> Outcome {
     let connection = connection.checked(&session.shared.options.connection_kinds)?;
 
@@ -113,6 +128,7 @@ async fn alter_connection(
 ) -> Outcome {
     let connection = connection.checked(&session.shared.options.connection_kinds)?;
     let text = connection.stored_text(session.shared.options.secret_keys())?;
+    refuse_lost_positions(&session.shared, &session.definitions(), stored, &connection)?;
     let alter = AlterDefinition { kind: stored.kind, name: stored.name.clone(), text, uses: vec![] };
     change_connection(session, vec![version_of(stored)], vec![DefinitionChange::Alter(alter)]).await?;
     Ok(connection.has_stored_secret().then(|| STORED_SECRET.to_owned()))

@@ -150,7 +150,24 @@ fn altered_sink(
         let is_fixed = |name: &str| connection_kinds(shared, &old.kind).any(|kind| kind.has_option(name));
         new.options.retain(|name, _| given.contains(name) || !is_fixed(name));
     }
+    refuse_lost_position(shared, definitions, old, &new)?;
     Ok(new)
+}
+
+/// Fails if `new` has the same target as `old`, but would look for its position elsewhere.
+fn refuse_lost_position(
+    shared: &EngineContext,
+    definitions: &SqlCatalog,
+    old: &SinkDefinition,
+    new: &SinkDefinition,
+) -> Result<(), SqlError> {
+    let Some(option) = (shared.options.sink_position_option)(&old.kind) else { return Ok(()) };
+    // A later check reports a connection that does not exist.
+    let [before, after] = [old, new].map(|sink| {
+        let stored = definitions.connection(sink.connection.as_ref()?).ok()?;
+        stored.connection().ok()
+    });
+    option.check_change((old, before), (new, after))
 }
 
 /// New options can direct rows and secrets to another location, so they need the same rights as a new sink.

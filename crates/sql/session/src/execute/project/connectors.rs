@@ -14,6 +14,7 @@ use daybook_query::SqlError;
 use daybook_text::sqlstate;
 
 use crate::context::engine_context::EngineContext;
+use crate::execute::connection::refuse_lost_positions;
 use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::change_together;
 use crate::execute::session_state::SessionState;
@@ -44,6 +45,8 @@ pub(crate) async fn declare_connection(
             format!("connection \"{}\" cannot change from {} to {}", declared.name, present.kind, declared.kind);
         return Err(SqlError::invalid_parameter(message).with_hint("declare a connection with another name"));
     }
+
+    refuse_lost_positions(&session.shared, &session.definitions(), &stored, &declared)?;
 
     let changed = changed_options(&session.shared, &present.options, &declared.options);
     if !changed.is_empty() {

@@ -24,7 +24,7 @@ use daybook_text::sqlstate;
 use daybook_view::Views;
 
 use super::tables::{warnings_about_tables, with_bound_options};
-use super::{check_sink, defined_sink, sink_control, without_position};
+use super::{check_sink, defined_sink, refuse_lost_position, sink_control, without_position};
 use crate::context::define_error::refusal;
 use crate::execute::open_transaction::definition_change::{Change, Pending};
 use crate::execute::pending::change_together;
@@ -82,6 +82,7 @@ pub(super) async fn replace_sink(session: &mut SessionState, given: &SinkDefinit
     let (stored, old) = defined_sink(&definitions, &given.name)?;
     let has_new_input = definitions.spelled_sink(&old).input != given.input;
     let BoundSink { sink, uses, view } = bind_sink(session, &old.replaced_by(given.clone())?, has_new_input)?;
+    refuse_lost_position(&session.shared, &definitions, &old, &sink)?;
     refuse_other_feed(&definitions, &old, &sink, view.is_some())?;
 
     // The stored statement has its secrets encrypted, and each encryption gives another text. A new text would restart
