@@ -42,6 +42,7 @@ use std::time::Duration;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use bytes::Bytes;
+use daybook_types::NodeId;
 use daybook_value::JsonShape;
 use futures::future::BoxFuture;
 use uuid::Uuid;
@@ -98,6 +99,9 @@ pub struct TargetKind {
     /// The names of all that the sink writes, which its connection must allow. A name that ends with `*` is a prefix.
     /// Fails if the system could understand a name as another target.
     pub targets: fn(&TargetSpec) -> Result<Vec<String>, TargetError>,
+    /// The path of the target, if its rows and its position are in the file system of the member. Another member can have
+    /// other files at that path, so such a target must check [`TargetSpec::claimed_elsewhere`].
+    pub local_path: fn(&TargetSpec) -> Option<&str>,
     /// Connects, checks the rights and the types, and creates a missing table or column. `CREATE SINK` also calls this, so
     /// it must not change rows or disturb a running writer. It gets one spec for each table, and at least one.
     pub connect: fn(Vec<TargetSpec>) -> Connecting,
@@ -135,6 +139,9 @@ pub struct TargetSpec {
     pub options: TargetOptions,
     /// Local files must stay below this directory. `None` forbids them.
     pub files_directory: Option<PathBuf>,
+    /// For a local path that another member has claimed last: that member, and the epoch of its claim. If the path lacks
+    /// this claim, the members do not share it, and the target must refuse to connect and to sign in.
+    pub claimed_elsewhere: Option<(NodeId, Epoch)>,
     /// Whether S3 may be used with the server's own credentials.
     pub may_use_aws_role: bool,
     /// The names of the sinks of this cluster that are not paused.

@@ -60,6 +60,7 @@ pub const KIND: TargetKind = TargetKind {
     secret_options: &["password", "token", "registry_password"],
     name_target: connect::name_target,
     targets,
+    local_path: |_| None,
     connect: |specs| Box::pin(connect::connect(specs)),
     sign_in: |spec| Box::pin(connect::sign_in(spec)),
 };

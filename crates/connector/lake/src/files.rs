@@ -55,6 +55,7 @@ pub const KIND: TargetKind = TargetKind {
         daybook_connector_api::sink::target_names::fill_template(options, "path", "", table)
     },
     targets,
+    local_path: |spec| spec.options.get("path").filter(|path| Storage::is_local(path)),
     connect: blocking::connect::<Files>,
     sign_in: blocking::sign_in::<Files>,
 };
@@ -85,7 +86,9 @@ enum Format {
 impl BlockingTarget for Files {
     fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()> {
         let path = spec.options.required("path")?.trim_end_matches('/');
-        Storage::connect(path, spec, &spec.options, requests)?.sign_in(path)
+        let commits = Commits::new(Storage::connect(path, spec, &spec.options, requests)?, path);
+        commits.storage.sign_in(path)?;
+        commits.check_shared(spec)
     }
 
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self> {
@@ -105,6 +108,7 @@ impl BlockingTarget for Files {
             ));
         }
         let commits = Commits::open(Storage::connect(path, &spec, &spec.options, &requests)?, path)?;
+        commits.check_shared(&spec)?;
         requests.wait(check_owner(&spec, path, commits.owner()?.as_deref(), async { Ok(false) }))??;
 
         Ok(Self {

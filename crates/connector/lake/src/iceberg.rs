@@ -89,6 +89,7 @@ pub const KIND: TargetKind = TargetKind {
     ],
     name_target,
     targets,
+    local_path: |_| None,
     connect: blocking::connect::<Iceberg>,
     sign_in: blocking::sign_in::<Iceberg>,
 };

@@ -38,7 +38,7 @@ pub(crate) struct Directory {
 impl Storage {
     /// The storage that contains `url`. The endpoint and the credentials are those of `options`.
     pub(crate) fn connect(url: &str, spec: &TargetSpec, options: &TargetOptions, requests: &Requests) -> Result<Self> {
-        if url.contains("://") && !url.starts_with("file:") {
+        if !Self::is_local(url) {
             return SinkBucket::connect(url, spec, options, requests).map(Self::Bucket);
         }
 
@@ -50,6 +50,10 @@ impl Storage {
         let canonical = create_directories(root).and_then(|()| root.canonicalize());
         let root = canonical.map_err(|error| failed("sinks.directory", &error))?;
         Ok(Self::Local(Directory { root, requests: requests.clone() }))
+    }
+
+    pub(crate) fn is_local(url: &str) -> bool {
+        !url.contains("://") || url.starts_with("file:")
     }
 
     /// Whether this is a table of Amazon S3 Tables. That service removes unused files itself, and does not offer listing or

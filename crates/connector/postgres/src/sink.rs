@@ -61,6 +61,7 @@ pub const KIND: TargetKind = TargetKind {
     secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],
     name_target: names::name_target,
     targets,
+    local_path: |_| None,
     connect: |specs| Box::pin(connect(specs)),
     sign_in: |spec| Box::pin(sign_in(spec)),
 };

@@ -20,6 +20,7 @@ use daybook_view::OwnerVerdict;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::local_claims::LocalPaths;
 use crate::progress::{Report, from_json};
 use crate::runner::Environment;
 
@@ -89,6 +90,7 @@ fn first_target(
         false => environment.plans(sink)?,
     };
 
-    let (kind, specs) = environment.targets_of(sink, &plans, &options)?;
+    let (kind, mut specs) = environment.targets_of(sink, &plans, &options)?;
+    LocalPaths::expect_claims(&environment.shard, sink, kind, &plans, &mut specs)?;
     Ok((options, kind.zip(specs.into_iter().next())))
 }

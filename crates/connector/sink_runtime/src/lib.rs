@@ -25,6 +25,7 @@
 //! - Event streams of this cluster as targets: `event_target`; events that would reach their own input: `cycles`
 //! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
 //! - Targets that are ahead of a restored log: `runner/after_restore`
+//! - Local directories that the members do not share: `local_claims`
 //! - Tables that do not stop the others: `stopped_tables`
 
 mod abilities;
@@ -35,6 +36,7 @@ mod cycles;
 mod event_target;
 mod fault;
 mod incomplete_tables;
+mod local_claims;
 mod lost_records;
 mod parking;
 mod progress;

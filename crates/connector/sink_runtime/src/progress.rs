@@ -34,6 +34,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
+use crate::local_claims::LocalClaim;
 use crate::table_progress::ProgressOfTables;
 use crate::view_changelog::ViewChangelog;
 
@@ -134,6 +135,9 @@ pub(crate) struct Report {
     /// For upserts, where the checks for lost rows continue, by the ids of the tables. Each cursor contains a key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub check_cursors: BTreeMap<String, Vec<u8>>,
+    /// For local files, the member that has last claimed the directory of each table, by the ids of the tables.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub local_claims: BTreeMap<String, LocalClaim>,
 }
 
 /// How often in succession the target of one table has lost rows.

@@ -50,6 +50,7 @@ pub(crate) use self::planning::connect;
 use crate::event_target::EventTarget;
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::incomplete_tables::{CapturedTopics, check_complete, identity_problem};
+use crate::local_claims::LocalPaths;
 use crate::parking::shortened;
 use crate::progress::{SinkLog, dropped_columns};
 use crate::stopped_tables::{CONSISTENT_OPTION, Omitted, StoppedTables};
@@ -309,6 +310,7 @@ impl Runner {
         }
 
         let (kind, mut specs) = environment.targets_of(&self.sink, &plans, &options)?;
+        let local_paths = LocalPaths::expect_claims(&log.shard, &self.sink, kind, &plans, &mut specs)?;
         let target = match kind {
             Some(kind) => connect(kind, specs).await?,
             None if self.sink.appends_events() => {
@@ -328,6 +330,7 @@ impl Runner {
         }
 
         let connection = self.claim(target, &plans, omitted, options, fenced_by).await?;
+        local_paths.note_claims(&self.log, connection.epoch, self.sink.reloads).await?;
         let dropped = dropped_columns(&*connection.target, &plans);
         let all_plans = Vec::from_iter(plans.iter().chain(&omitted_plans));
         self.log.note_target(kind, &connection.options, &all_plans, dropped).await?;
@@ -546,6 +549,6 @@ fn labels_of(plan: &SinkPlan, target: &dyn TargetGroup, table: usize) -> String 
 }
 
 /// The id under which the log knows a table of a sink.
-fn id_of(plan: &SinkPlan) -> &str {
+pub(crate) fn id_of(plan: &SinkPlan) -> &str {
     if plan.table.name.is_some() { &plan.table.id } else { ONLY_TABLE }
 }

@@ -48,6 +48,7 @@ pub const KIND: TargetKind = TargetKind {
     secret_options: &["password"],
     name_target: |options, _, name| fill_template(options, "table", "{table}", name),
     targets,
+    local_path: |_| None,
     connect: |specs| Box::pin(connect(specs)),
     sign_in: |spec| Box::pin(sign_in(spec)),
 };

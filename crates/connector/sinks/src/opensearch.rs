@@ -56,6 +56,7 @@ pub const KIND: TargetKind = TargetKind {
     secret_options: &["password", "api_key", "token"],
     name_target,
     targets,
+    local_path: |_| None,
     connect: |specs| Box::pin(connect(specs)),
     sign_in: |spec| Box::pin(sign_in(spec)),
 };

@@ -19,7 +19,7 @@
 //! its epoch, and a writer that finds a higher one stops. A reported loss stays in the manifests until the runtime has
 //! *taken* it.
 
-use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError};
+use daybook_connector_api::sink::{Epoch, SinkPosition, TargetError, TargetSpec};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -53,9 +53,14 @@ struct Manifest {
 }
 
 impl Commits {
+    /// Makes no request.
+    pub(super) fn new(storage: Storage, path: &str) -> Self {
+        Self { storage, path: path.to_owned(), number: 0, next: Manifest::default() }
+    }
+
     /// Checks the rights, and that the storage refuses to create a file twice.
     pub(super) fn open(storage: Storage, path: &str) -> Result<Self> {
-        let commits = Self { storage, path: path.to_owned(), number: 0, next: Manifest::default() };
+        let commits = Self::new(storage, path);
         let probe = commits.own(&format!("{}.check", Uuid::new_v4()));
         commits.storage.create(&probe, b"1".to_vec())?;
         let overwrites = commits.storage.create(&probe, b"2".to_vec())?;
@@ -71,8 +76,21 @@ impl Commits {
 
     /// The name of the sink that has written here.
     pub(super) fn owner(&self) -> Result<Option<String>> {
-        // A running writer can replace the manifest between the two requests.
-        Ok(self.last_manifest().or_else(|_| self.last_manifest())?.1.sink)
+        Ok(self.unclaimed_manifest()?.sink)
+    }
+
+    /// Fails if the directory lacks the claim that another member of the cluster has made at the same path. The sink
+    /// would otherwise write a second copy of its rows here. It must be called before this member's own claim.
+    pub(super) fn check_shared(&self, spec: &TargetSpec) -> Result<()> {
+        let Some((member, epoch)) = spec.claimed_elsewhere else { return Ok(()) };
+        if self.unclaimed_manifest()?.epoch >= epoch {
+            return Ok(());
+        }
+        Err(TargetError::Invalid(format!(
+            "member {} has written to {}, but this member does not find those files; share sinks.directory among all \
+             members, or run ALTER SINK … RELOAD to write all rows again",
+            member.0, self.path
+        )))
     }
 
     pub(super) fn claim(&mut self, sink: &str, epoch: Epoch) -> Result<Option<SinkPosition>> {
@@ -157,6 +175,11 @@ impl Commits {
             epoch if epoch > self.next.epoch => Err(TargetError::Fenced(epoch)),
             _ => Err(TargetError::Unavailable(format!("another commit to {} came first", self.path))),
         }
+    }
+
+    /// The last manifest, for a caller without a claim. A running writer can replace it between the two requests.
+    fn unclaimed_manifest(&self) -> Result<Manifest> {
+        Ok(self.last_manifest().or_else(|_| self.last_manifest())?.1)
     }
 
     fn last_manifest(&self) -> Result<(u64, Manifest)> {

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use daybook_connector_api::sink::{SinkCluster, TableDescription, Target};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, NodeId};
 
 use super::*;
 
@@ -39,6 +39,7 @@ fn spec(root: &Path, path: &str) -> TargetSpec {
         is_records: false,
         options: [("path", path), ("format", "json")].into_iter().collect(),
         files_directory: Some(root.join("allowed")),
+        claimed_elsewhere: None,
         may_use_aws_role: false,
         active_sinks: Vec::new(),
         cluster: SinkCluster::default(),
@@ -137,4 +138,20 @@ async fn a_partition_column_that_no_table_has_gets_a_notice() {
 
     let notices = blocking::connect::<Files>(vec![table]).await.unwrap().notices();
     assert!(notices.len() == 1 && notices[0].contains("column craeted of"), "{notices:?}");
+}
+
+#[tokio::test]
+async fn a_directory_without_the_claim_of_another_member_is_refused() {
+    let root = tempfile::tempdir().unwrap();
+    let expecting = TargetSpec { claimed_elsewhere: Some((NodeId(2), Epoch(5))), ..spec(root.path(), "out") };
+
+    // The directory is first empty, and then has only an earlier claim.
+    for next_epoch in [4, 5] {
+        let error = blocking::connect_table::<Files>(expecting.clone()).await.err().unwrap();
+        assert!(error.to_string().contains("share sinks.directory"), "{error}");
+        assert_eq!(blocking::sign_in::<Files>(expecting.clone()).await, Err(error));
+        claim(root.path(), next_epoch).await;
+    }
+    blocking::sign_in::<Files>(expecting.clone()).await.unwrap();
+    blocking::connect_table::<Files>(expecting).await.unwrap();
 }

@@ -152,6 +152,7 @@ impl Environment {
             json_shapes: self.views.json_shapes(sink, plan),
             options: options.clone(),
             files_directory: self.policy.directory.clone(),
+            claimed_elsewhere: None,
             may_use_aws_role: self.policy.may_use_aws_role,
             active_sinks: active_sinks.clone(),
             cluster,

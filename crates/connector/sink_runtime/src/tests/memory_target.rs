@@ -26,6 +26,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
         options.0.insert("table".to_owned(), name.table.clone());
         Ok(())
     },
+    local_path: |_| None,
     connect: |specs| SeparateTargets::connect(specs, connect),
     sign_in: |_| Box::pin(async { Ok(()) }),
 }];

@@ -23,6 +23,7 @@ fn sink(first: u64, restores: &[i64], take_over: u64) -> TargetSpec {
         is_records: false,
         options: [("overwrite", "true")].into_iter().collect(),
         files_directory: None,
+        claimed_elsewhere: None,
         may_use_aws_role: false,
         active_sinks: Vec::new(),
         cluster: SinkCluster::new(&timelines, take_over),
