@@ -156,6 +156,29 @@ class OpenSearch(Target):
             hits = self.request("POST", "/nested/_search", {"query": query})["hits"]["hits"]
             assert [hit["_id"] for hit in hits] == ids, (query, self.request("GET", "/nested/_mapping"))
 
+    def check_changed_types(self, test):
+        """The sink stops if a field cannot hold its new values, and continues when the index is deleted."""
+        sql = test.daybook.sql
+        sql("CREATE TABLE retyped_items (id int PRIMARY KEY)")
+        sql("INSERT INTO retyped_items VALUES (1)")
+        for number, (before, after, field, query) in enumerate([
+            ("jsonb_build_object('n', id)", "jsonb_build_object('n', id + 0.5)", "v.n", {"term": {"v.n": 1.5}}),
+            ("id::real", "id + 0.000000001::float8", "v", {"range": {"v": {"gt": 1}}}),
+            ("id::text", "id * 10", "v", {"range": {"v": {"gt": 9}}}),
+        ]):
+            name = f"retyped_{number}"
+            sql(f"CREATE MATERIALIZED VIEW {name}_view AS SELECT id, {before} AS v FROM retyped_items")
+            sql(f"CREATE SINK {name} FROM {name}_view INTO OPENSEARCH (url = 'http://127.0.0.1:{self.port}', refresh = 'true')")
+            sql(f"WAIT FOR SINK {name} TIMEOUT 120000")
+
+            sql(f"CREATE OR REPLACE MATERIALIZED VIEW {name}_view AS SELECT id, {after} AS v FROM retyped_items")
+            failed = f"SELECT name FROM daybook.sinks WHERE name = '{name}' AND last_error LIKE '%{field} can have%delete the index%'"
+            wait_until("the sink fails", lambda failed=failed: sql(failed))
+            self.erase(name)
+            sql(f"WAIT FOR SINK {name} TIMEOUT 120000")
+            assert self.request("POST", f"/{name}/_count", {"query": query})["count"] == 1, after
+            sql(f"DROP SINK {name}")
+
     def check_late_request(self, test):
         """Requests of an earlier writer arrive after the index has forgotten the version of a deleted document."""
         table = test.table()

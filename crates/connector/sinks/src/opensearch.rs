@@ -19,6 +19,7 @@
 
 mod bulk;
 mod client;
+mod field_types;
 mod history;
 mod index_and_mapping;
 mod nested_fields;

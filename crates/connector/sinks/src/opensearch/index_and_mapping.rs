@@ -12,10 +12,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::client::{Client, Shards};
+use super::field_types::CheckedIndex;
 use super::history::{Histories, History};
 use super::nested_fields;
-
-const INTEGER_TYPES: [&str; 5] = ["byte", "short", "integer", "long", "unsigned_long"];
 
 pub(super) struct Index {
     pub name: String,
@@ -32,7 +31,7 @@ struct Summary {
 }
 
 impl Index {
-    /// Creates the index, or adds the fields that its mapping lacks.
+    /// Creates the index, or adds the fields that its mapping lacks. Fails if a field cannot hold its column.
     pub async fn prepare(
         client: &Client,
         spec: &TargetSpec,
@@ -66,8 +65,10 @@ impl Index {
         // For JSON columns whose structure the query determines, the parts get fields too, so that they can be
         // searched.
         let mut nested = nested_fields::searchable(&spec.json_shapes);
-        for existing in indexes.values() {
-            properties = unmapped(properties, &existing["mappings"])?;
+        for (existing_name, existing) in &indexes {
+            CheckedIndex { name: existing_name, rolls_over: existing_name != name }
+                .check(spec, &existing["mappings"])?;
+            properties.retain(|column, _| !is_mapped(column, &existing["mappings"]));
             nested = nested_fields::missing(nested, &existing["mappings"]);
         }
         if !nested.is_empty() {
@@ -176,24 +177,8 @@ pub(super) async fn create(client: &Client, name: &str, definition: &Value) -> R
     if answer.error()["type"] == "resource_already_exists_exception" { Ok(()) } else { answer.check() }
 }
 
-/// The `properties` that `mappings` lacks. Fails if the server would truncate fractions, which it does without an error.
-fn unmapped(properties: Map<String, Value>, mappings: &Value) -> Result<Map<String, Value>, TargetError> {
-    let mut missing = Map::new();
-    for (name, wanted) in properties {
-        let existing = name.split('.').fold(mappings, |parent, part| &parent["properties"][part]);
-        let has_fractions = wanted["type"] == "double" || wanted["type"] == "float";
-        if has_fractions && INTEGER_TYPES.iter().any(|integer| existing["type"] == *integer) {
-            return Err(TargetError::Invalid(format!(
-                "the column {name} can have fractions, but its field has the type {}; cast it to bigint, or use a new index",
-                existing["type"]
-            )));
-        }
-
-        if existing.is_null() {
-            missing.insert(name, wanted);
-        }
-    }
-    Ok(missing)
+fn is_mapped(column: &str, mappings: &Value) -> bool {
+    !column.split('.').fold(mappings, |parent, part| &parent["properties"][part]).is_null()
 }
 
 fn mapping(field: &Field) -> Value {

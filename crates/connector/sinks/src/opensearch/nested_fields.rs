@@ -43,6 +43,11 @@ pub(super) fn text() -> Value {
     json!({"type": "text", "fields": {"keyword": {"type": "keyword", "ignore_above": 256}}})
 }
 
+/// Whether an object with these keys gets a field for each of them.
+pub(super) fn has_field_names(fields: &BTreeMap<String, JsonShape>) -> bool {
+    !fields.is_empty() && fields.keys().all(|key| is_field_name(key))
+}
+
 fn mapping(shape: &JsonShape) -> Value {
     match shape {
         JsonShape::Bool => json!({"type": "boolean"}),
@@ -51,7 +56,7 @@ fn mapping(shape: &JsonShape) -> Value {
         JsonShape::Number => json!({"type": "double", "ignore_malformed": true}),
         JsonShape::Time => json!({"type": "date", "format": "strict_date_optional_time", "ignore_malformed": true}),
         JsonShape::Text => text(),
-        JsonShape::Object(fields) if !fields.is_empty() && fields.keys().all(|key| is_field_name(key)) => {
+        JsonShape::Object(fields) if has_field_names(fields) => {
             let properties = Map::from_iter(fields.iter().map(|(key, shape)| (key.clone(), mapping(shape))));
             json!({"dynamic": "false", "properties": properties})
         }
