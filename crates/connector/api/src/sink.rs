@@ -86,9 +86,8 @@ pub struct TargetKind {
     /// The options that decide which server is used, and as which user.
     pub address_options: &'static [&'static str],
     /// The options that say where the rows are. If one of them changes, the sink no longer updates the earlier location,
-    /// and erasures report it. The log stores a hash of their values. Each option has its own place in the input of that
-    /// hash, which is given first and must never change.
-    pub location_options: &'static [(usize, &'static str)],
+    /// and erasures report it. The log stores a hash of their values in this order, so the list must not change.
+    pub location_options: &'static [&'static str],
     /// The option that says where the position is stored, if a user can choose that.
     pub position_option: Option<PositionOption>,
     /// The options that hold secrets. They are hidden by a word in their names (`crates/sql/connector_statements/src/options/hide_secrets.rs`).

@@ -75,7 +75,7 @@ pub const KIND: TargetKind = TargetKind {
         "auth",
         "signing_name",
     ],
-    location_options: &[(5, "table")],
+    location_options: &["table"],
     position_option: None,
     secret_options: &[
         "token",

@@ -56,7 +56,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: false,
     options: &["table", "schema", "overwrite", "constraints", "allow_triggers"],
     address_options: &["connection", "auth", "region"],
-    location_options: &[(0, "connection"), (5, "table"), (7, "schema")],
+    location_options: &["connection", "table", "schema"],
     position_option: None,
     secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],
     name_target: names::name_target,

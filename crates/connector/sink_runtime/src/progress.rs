@@ -38,9 +38,6 @@ use crate::local_claims::LocalClaim;
 use crate::table_progress::ProgressOfTables;
 use crate::view_changelog::ViewChangelog;
 
-/// How many places of [`TargetKind::location_options`] are hashed as a list. The stored hashes depend on this number.
-const LISTED_PLACES: usize = 7;
-
 /// A sink retries every few seconds. If nothing else changes, the log gets the count of the repeats only this often.
 const REPEATS_INTERVAL_MS: i64 = 60_000;
 
@@ -330,20 +327,11 @@ pub(crate) fn dropped_columns(target: &dyn TargetGroup, plans: &[SinkPlan]) -> B
         .collect()
 }
 
-/// Hashes the values of [`TargetKind::location_options`]. Those at the first places form a JSON list, with null for an
-/// unused place. The other values follow that list as plain text.
-pub(crate) fn location_hash(declared: &[(usize, &str)], options: &SinkOptions) -> u64 {
-    let mut listed: [Option<String>; LISTED_PLACES] = Default::default();
-    let mut following = String::new();
-    for &(place, name) in declared {
-        let Some(value) = options.text(name) else { continue };
-        match listed.get_mut(place) {
-            // A new password does not change the target, and its hash must not be stored.
-            Some(entry) => *entry = Some(without_credentials(name, value)),
-            None => following.push_str(value),
-        }
-    }
-    xxhash_rust::xxh3::xxh3_64(&[&to_json(&listed)[..], following.as_bytes()].concat())
+/// Hashes the values of the options `names` as a JSON list, with null for an option that is not set.
+pub(crate) fn location_hash(names: &[&str], options: &SinkOptions) -> u64 {
+    // A new password does not change the target, and its hash must not be stored.
+    let values = names.iter().map(|name| options.text(name).map(|value| without_credentials(name, value)));
+    xxhash_rust::xxh3::xxh3_64(&to_json(&Vec::from_iter(values)))
 }
 
 fn prefix_of(plan: &SinkPlan) -> String {

@@ -43,7 +43,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: false,
     options: &["database", "table", "commit_interval", "overwrite"],
     address_options: &["url", "user"],
-    location_options: &[(1, "database"), (5, "table"), (6, "url")],
+    location_options: &["database", "table", "url"],
     position_option: None,
     secret_options: &["password"],
     name_target: |options, _, name| fill_template(options, "table", "{table}", name),

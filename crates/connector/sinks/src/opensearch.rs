@@ -52,7 +52,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: false,
     options: &["index", "refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
-    location_options: &[(2, "index"), (6, "url")],
+    location_options: &["index", "url"],
     position_option: Some(PositionOption { name: "position_index", target: "index", address: "url" }),
     secret_options: &["password", "api_key", "token"],
     name_target,

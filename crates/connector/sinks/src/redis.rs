@@ -42,7 +42,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: false,
     options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
-    location_options: &[(3, "prefix"), (4, "stream"), (6, "url")],
+    location_options: &["prefix", "stream", "url"],
     position_option: None,
     secret_options: &["password"],
     name_target: layout::name_target,

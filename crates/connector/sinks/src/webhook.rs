@@ -37,7 +37,7 @@ pub const KIND: TargetKind = TargetKind {
     keeps_earlier_rows: true,
     options: &["path", "concurrency", "timeout", "changes"],
     address_options: &["url"],
-    location_options: &[(6, "url")],
+    location_options: &["url"],
     position_option: None,
     secret_options: &["secret", "authorization"],
     name_target,

@@ -18,7 +18,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
     keeps_earlier_rows: false,
     options: &["table", "interval", "format", "changes"],
     address_options: &["store", "positions"],
-    location_options: &[(5, "table")],
+    location_options: &["table"],
     position_option: Some(PositionOption { name: "positions", target: "table", address: "store" }),
     secret_options: &[],
     targets: |spec| Ok(Vec::from_iter(spec.options.get("table").map(str::to_owned))),
