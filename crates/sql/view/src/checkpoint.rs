@@ -165,7 +165,7 @@ impl CheckpointSummary {
         let progress = Self {
             phase: match flags & 3 {
                 0 => Phase::Building,
-                2 => Phase::Between,
+                2 => Phase::MidStep,
                 _ => Phase::Exact,
             },
             has_stepped: flags & 4 != 0,

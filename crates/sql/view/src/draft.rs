@@ -66,7 +66,7 @@ pub struct Draft {
     definitions: Arc<SqlCatalog>,
     changes: Vec<Arc<DefinitionChange>>,
     /// The names that relations have lost through renames, in the order of those renames.
-    vacated: Vec<FormerName>,
+    former_names: Vec<FormerName>,
     /// The names that have a new meaning, which their dependents do not reflect yet.
     redefined: BTreeSet<String>,
     /// The plain and materialized views that the draft has given a new statement.
@@ -92,7 +92,7 @@ impl Draft {
             definitions: Arc::clone(&base),
             base,
             changes: Vec::new(),
-            vacated: Vec::new(),
+            former_names: Vec::new(),
             redefined: BTreeSet::new(),
             replaced_views: BTreeSet::new(),
         }
@@ -129,7 +129,7 @@ impl Draft {
     /// is rebuilt even with the same query.
     pub fn replace(&mut self, alter: AlterDefinition) -> Result<(), DraftError> {
         let old = self.prepare(&alter.name)?;
-        self.vacated.iter_mut().for_each(|former| former.forget(old.id));
+        self.former_names.iter_mut().for_each(|former| former.forget(old.id));
         let new = CatalogItem::new(Definition { text: alter.text.clone(), ..old.stored().clone() });
         if matches!(old.kind, DefinitionKind::View | DefinitionKind::MaterializedView) {
             self.replaced_views.insert(old.id);
@@ -365,7 +365,7 @@ impl Draft {
     }
 
     /// Stores a definition again without changing it, so that the entry of this draft counts as its last change.
-    fn store_again(&mut self, old: &CatalogItem) -> Result<(), DraftError> {
+    fn mark_as_altered(&mut self, old: &CatalogItem) -> Result<(), DraftError> {
         let text = old.current_text().to_owned();
         let uses = old.uses.clone();
         self.apply(DefinitionChange::Alter(AlterDefinition { kind: old.kind, name: old.name.clone(), text, uses }))

@@ -55,7 +55,7 @@ struct Frozen {
     /// The LSN at which the large step ends.
     goal: Lsn,
     ended_at: Option<Instant>,
-    read_at: Mutex<Instant>,
+    last_read_at: Mutex<Instant>,
 }
 
 impl FrozenStates {
@@ -65,13 +65,13 @@ impl FrozenStates {
         let mut states = self.0.write();
         // The slowest view needs the oldest state.
         states.truncate(STATES_MAX - 1);
-        states.push(Frozen { published, topics, goal, ended_at: None, read_at: Mutex::new(Instant::now()) });
+        states.push(Frozen { published, topics, goal, ended_at: None, last_read_at: Mutex::new(Instant::now()) });
     }
 
     pub fn end_step(&self) {
         if let Some(state) = self.0.write().last_mut() {
             state.ended_at = Some(Instant::now());
-            *state.read_at.get_mut() = Instant::now();
+            *state.last_read_at.get_mut() = Instant::now();
         }
     }
 
@@ -94,7 +94,7 @@ impl FrozenStates {
     fn find(&self, is_wanted: impl Fn(&Frozen) -> bool) -> Option<PublishedGuard<'_>> {
         let found = RwLockReadGuard::try_map(self.0.read(), |states| {
             let state = states.iter().rfind(|state| is_wanted(state))?;
-            *state.read_at.lock() = Instant::now();
+            *state.last_read_at.lock() = Instant::now();
             Some(&state.published)
         });
         found.ok()
@@ -111,11 +111,11 @@ impl Frozen {
 
 impl SharedView {
     /// The state from which a query reads the rows at `at`. It does not wait for a large step.
-    pub(crate) fn read_at(&self, at: Lsn) -> Result<PublishedGuard<'_>, SnapshotError> {
-        let current = self.current().filter(|kept| self.readable(Some(&**kept), at).is_ok());
+    pub(crate) fn state_to_read(&self, at: Lsn) -> Result<PublishedGuard<'_>, SnapshotError> {
+        let current = self.current_state().filter(|published| self.readable(Some(&**published), at).is_ok());
         match current {
             // Only the current state has chunks in the column cache.
-            Some(kept) if kept.window.after(at).is_ok() => Ok(kept),
+            Some(published) if published.window.after(at).is_ok() => Ok(published),
             current => {
                 let frozen = self.frozen_up_to(at).filter(|frozen| at <= frozen.lsn);
                 frozen.or(current).ok_or_else(|| self.refusal(at))
@@ -124,7 +124,7 @@ impl SharedView {
     }
 
     /// The current state. `None` if it is not open, or if a large step has locked it.
-    pub(crate) fn current(&self) -> Option<PublishedGuard<'_>> {
+    pub(crate) fn current_state(&self) -> Option<PublishedGuard<'_>> {
         let mut guard = self.kept.try_read();
         while guard.is_none() && !self.frozen.is_in_step() {
             guard = self.kept.try_read_for(LOCK_WAIT_MAX);
@@ -133,9 +133,9 @@ impl SharedView {
     }
 
     /// A recent state, for counts and estimates. It does not wait for a large step. `None` if the relation is not open.
-    pub(crate) fn recent(&self) -> Option<PublishedGuard<'_>> {
+    pub(crate) fn recent_state(&self) -> Option<PublishedGuard<'_>> {
         let after_step = || RwLockReadGuard::try_map(self.kept.read(), Option::as_ref).ok();
-        self.current().or_else(|| self.frozen.of_running_step()).or_else(after_step)
+        self.current_state().or_else(|| self.frozen.of_running_step()).or_else(after_step)
     }
 
     /// Removes the frozen states that are no longer needed.
@@ -147,7 +147,8 @@ impl SharedView {
         let hold = self.held_after();
         self.frozen.0.write().retain(|state| {
             let Some(ended_at) = state.ended_at else { return true };
-            let is_needed = hold.is_some_and(|hold| hold < state.goal) || state.read_at.lock().elapsed() < UNUSED_MAX;
+            let is_needed =
+                hold.is_some_and(|hold| hold < state.goal) || state.last_read_at.lock().elapsed() < UNUSED_MAX;
             is_needed && ended_at.elapsed() < KEPT_MAX && !state.is_erased(&self.shard)
         });
     }
@@ -164,14 +165,15 @@ impl SharedView {
 impl ViewHandle {
     /// The last LSN up to `lsn` at which a query can read the rows without waiting.
     pub fn last_readable(&self, lsn: Lsn) -> Option<Lsn> {
-        let last_in = |kept: PublishedGuard<'_>| match kept.window.after(lsn.min(kept.lsn)).err() {
-            None => Some(lsn.min(kept.lsn)),
+        let last_in = |published: PublishedGuard<'_>| match published.window.after(lsn.min(published.lsn)).err() {
+            None => Some(lsn.min(published.lsn)),
             Some(HistoryGap::Skipped { before, .. }) => Some(before),
             Some(HistoryGap::Before { .. }) => None,
         };
 
         let shared = &self.shared;
-        let current = shared.current().filter(|kept| kept.is_readable(&shared.shard) && !shared.is_stopped());
+        let current =
+            shared.current_state().filter(|published| published.is_readable(&shared.shard) && !shared.is_stopped());
         current.and_then(last_in).or_else(|| shared.frozen_up_to(lsn).and_then(last_in))
     }
 

@@ -130,7 +130,7 @@ impl ViewHandle {
         latest < lsn
             && !is_idle
             && shared.with_all_upstreams().iter().all(is_working)
-            && shared.recent().is_none_or(|kept| kept.outbox.is_none())
+            && shared.recent_state().is_none_or(|published| published.outbox.is_none())
     }
 
     /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.
@@ -187,31 +187,31 @@ impl ViewHandle {
     pub fn has_index(&self, parts: &[IndexPart]) -> bool {
         let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
         let keys = key.with_collated(&self.shared.schema);
-        self.shared.recent().is_some_and(|kept| keys.iter().all(|key| kept.indexes.has(key)))
+        self.shared.recent_state().is_some_and(|published| keys.iter().all(|key| published.indexes.has(key)))
     }
 
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.
     pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
         let keys = IndexKey::new(&self.shared.schema, parts).ok()?.with_collated(&self.shared.schema);
-        let kept = self.shared.kept.read();
-        let kept = kept.as_ref()?;
-        let entry_bytes = keys.iter().map(|key| kept.indexes.entry_bytes(key)).sum::<Option<u64>>()?;
-        Some(entry_bytes.saturating_mul(kept.result.count()))
+        let published = self.shared.kept.read();
+        let published = published.as_ref()?;
+        let entry_bytes = keys.iter().map(|key| published.indexes.entry_bytes(key)).sum::<Option<u64>>()?;
+        Some(entry_bytes.saturating_mul(published.result.count()))
     }
 
     /// The size of its rows before compression.
     pub fn result_bytes(&self) -> u64 {
-        self.shared.recent().map_or(0, |kept| kept.result.total_bytes())
+        self.shared.recent_state().map_or(0, |published| published.result.total_bytes())
     }
 
     /// The size of the changes that it keeps for views and sinks that are behind. See [`ViewStatus::held_bytes`].
     pub fn held_bytes(&self) -> u64 {
-        self.shared.recent().map_or(0, |kept| kept.window.held.bytes() as u64)
+        self.shared.recent_state().map_or(0, |published| published.window.held.bytes() as u64)
     }
 
     /// The number of rows at the latest LSN.
     pub fn row_count(&self) -> u64 {
-        self.shared.recent().map_or(0, |kept| kept.result.count())
+        self.shared.recent_state().map_or(0, |published| published.result.count())
     }
 
     /// Whether it cannot advance until a source has delivered the values of a new, replaced or retyped column.
@@ -236,13 +236,13 @@ impl ViewHandle {
 
     /// Some of the rows that the query cannot compute now.
     pub fn failing_rows(&self) -> Result<Vec<FailingRow>, SnapshotError> {
-        let rows = self.shared.kept.read().as_ref().map(|kept| kept.failing.list(LISTED_MAX));
+        let rows = self.shared.kept.read().as_ref().map(|published| published.failing.list(LISTED_MAX));
         rows.unwrap_or(Ok(Vec::new())).map_err(|error| self.shared.unreadable(error))
     }
 
     /// The number of all rows that the query cannot compute now.
     pub fn failing_count(&self) -> u64 {
-        self.shared.recent().map_or(0, |kept| kept.failing.count())
+        self.shared.recent_state().map_or(0, |published| published.failing.count())
     }
 
     /// Whether it has failing rows, and lets clients read its result without them.
@@ -264,7 +264,8 @@ impl ViewHandle {
     pub fn uncorrected_summary(&self) -> Option<RejectedSummary> {
         self.shared.with_all_upstreams().iter().find_map(|view| {
             let all = view.status.rejected().summary()?;
-            let counts = view.recent().and_then(|kept| kept.table.as_ref().map(|table| table.counts.clone()));
+            let counts =
+                view.recent_state().and_then(|published| published.table.as_ref().map(|table| table.counts.clone()));
             let Some(counts) = counts else { return Some(all) };
 
             let daybook_table::Rejected { partition, offset, time, reason, value, .. } = counts.first_rejected?;
@@ -277,11 +278,11 @@ impl ViewHandle {
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
         let held_bytes = self.held_bytes();
-        let (oldest, rows, memory_bytes) = match shared.recent() {
-            Some(kept) => (
-                kept.window.oldest().max(shared.named_since()),
-                kept.outbox.as_ref().map_or(kept.result.count(), Outbox::count),
-                (kept.result.bytes() + kept.window.memory_bytes() + kept.chunks.memory_bytes()) as u64,
+        let (oldest, rows, memory_bytes) = match shared.recent_state() {
+            Some(published) => (
+                published.window.oldest().max(shared.named_since()),
+                published.outbox.as_ref().map_or(published.result.count(), Outbox::count),
+                (published.result.bytes() + published.window.memory_bytes() + published.chunks.memory_bytes()) as u64,
             ),
             None => (Lsn(0), 0, 0),
         };

@@ -63,9 +63,9 @@ impl Live<'_> {
     /// Does the work that is due. Returns whether there may be more to do.
     pub fn take_turn(&mut self) -> Result<bool, RunError> {
         let _measured = self.context.measure(Work::Other);
-        // `pass` takes the steps that are due. `clean_erased` does a part of removing the data of erased records
+        // `catch_up` takes the steps that are due. `clean_erased` does a part of removing the data of erased records
         // (usually those of one person) from the store.
-        let has_moved = self.pass()? | self.clean_erased()?;
+        let has_moved = self.catch_up()? | self.clean_erased()?;
         if self.context.shared.requests.take_checkpoint() || self.is_checkpoint_due() {
             self.checkpoint()?;
         }

@@ -12,7 +12,7 @@
 //! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
 //! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
 //! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `origin.topics`
-//! are the topics from which the state is computed. `rest(state, pause)` reports that state, sleeps, and returns true
+//! are the topics from which the state is computed. `withdraw_and_pause(state, pause)` reports that state, sleeps, and returns true
 //! if the relation is asked to stop. A `ViewReport` is what a member tells the others about its copy: `is_live` means
 //! readable, and the `fingerprint` is a hash of the plan. Only *voters* vote in Raft; a *serving* member only answers
 //! queries, and a *standby* is in a second region.
@@ -62,12 +62,12 @@ impl RunContext {
         let began = Instant::now();
         let mut copies = 0;
         while !has_checkpoint(&self.dir) && copies < ARRIVAL_COPIES_MAX {
-            if let Some((_, node)) = best(&self.others()) {
+            if let Some((_, node)) = most_complete(&self.others()) {
                 copies += 1;
                 self.copy_from(node)?;
             } else if !self.shard.member_reports().is_empty() || began.elapsed() > REPORTS_WAIT_MAX {
                 break;
-            } else if self.rest(ViewState::Opening, CHECK_INTERVAL) {
+            } else if self.withdraw_and_pause(ViewState::Opening, CHECK_INTERVAL) {
                 return Err(RunError::Stopped);
             }
         }
@@ -113,7 +113,7 @@ impl RunContext {
         loop {
             let mut others = self.others();
             others.retain(|(_, view)| view.zip(missed_max).is_none_or(|(view, max)| view.missed <= max));
-            if let Some((_, node)) = best(&others) {
+            if let Some((_, node)) = most_complete(&others) {
                 return self.copy_from(node);
             }
             let is_stalled = others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled));
@@ -121,7 +121,7 @@ impl RunContext {
                 tracing::error!(view = %self.shared.name(), %reason, "view stalled, and no running member has its state");
             }
             let state = if is_stalled { ViewState::Stalled { reason: reason.clone() } } else { ViewState::Opening };
-            if self.rest(state, CHECK_INTERVAL) {
+            if self.withdraw_and_pause(state, CHECK_INTERVAL) {
                 return Err(RunError::Stopped);
             }
         }
@@ -133,9 +133,10 @@ impl RunContext {
         tracing::info!(%view, from = node.0, "copying a view, because it is new on this member or input that it needs was removed");
         // The pause limits the rate of copies if input is removed again before the view has caught up.
         let is_first = self.shared.status.note_copy() == 0;
-        if self
-            .rest(ViewState::Copying { from: node }, if is_first { Duration::ZERO } else { self.options.retry_pause })
-        {
+        if self.withdraw_and_pause(
+            ViewState::Copying { from: node },
+            if is_first { Duration::ZERO } else { self.options.retry_pause },
+        ) {
             return Err(RunError::Stopped);
         }
         let staging = self.dir.with_file_name(TEMPORARY).join(state_name(&self.dir));
@@ -219,6 +220,6 @@ fn begin_history(dir: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sy
 }
 
 /// The member that has a readable copy with the fewest missed offsets.
-pub(crate) fn best(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
+pub(crate) fn most_complete(others: &[(NodeId, Option<ViewReport>)]) -> Option<(MissedOffsets, NodeId)> {
     others.iter().filter_map(|(node, view)| Some((view.filter(|view| view.is_live)?.missed, *node))).min()
 }

@@ -13,7 +13,7 @@ pub(crate) enum Phase {
     /// It has read exactly the input up to one LSN, and clients can read it.
     Exact,
     /// It was exact, and is now in the middle of a large step.
-    Between,
+    MidStep,
 }
 
 impl Phase {
@@ -28,6 +28,6 @@ impl Phase {
 
     /// The phase after a part of a step was applied.
     pub fn within_step(self) -> Self {
-        if self.was_exact() { Self::Between } else { Self::Building }
+        if self.was_exact() { Self::MidStep } else { Self::Building }
     }
 }

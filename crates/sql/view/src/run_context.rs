@@ -51,14 +51,14 @@ pub(crate) struct RunContext {
     pub wake_ups: Arc<WakeUps>,
     /// No step should end before this LSN, because compaction has made the input at an earlier LSN unreadable, a column
     /// lacks its values there, or the result at such an LSN does not fit in memory.
-    pub readable_from: Mutex<Lsn>,
+    pub earliest_step_end: Mutex<Lsn>,
     /// Whether the next opening must not continue the changes of its stored inputs: see [`RunError::UnfitValue`].
     pub must_compare_inputs: AtomicBool,
 }
 
 impl RunContext {
     /// Withdraws the published rows, reports `state` and pauses. Returns true if a stop was requested.
-    pub fn rest(&self, state: ViewState, pause: Duration) -> bool {
+    pub fn withdraw_and_pause(&self, state: ViewState, pause: Duration) -> bool {
         *self.shared.kept.write() = None;
         self.shared.set_state(state);
         let mut stop = self.shared.requests.subscribe();

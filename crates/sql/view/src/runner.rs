@@ -22,8 +22,8 @@
 //! tries again every ten seconds, and resumes by itself when the disk works.
 //!
 //! `RunContext` has what outlives each `Live`, such as the plan and the directory. Its `shared` is what readers see,
-//! and `shared.kept` has the published rows. `rest(state, pause)` withdraws those rows, reports the state, sleeps, and
-//! returns true if a stop was requested. Setting `readable_from` to the applied LSN makes the next step skip to there.
+//! and `shared.kept` has the published rows. `withdraw_and_pause(state, pause)` withdraws those rows, reports the state, sleeps, and
+//! returns true if a stop was requested. Setting `earliest_step_end` to the applied LSN makes the next step skip to there.
 //! `interest` says which topics and periodic *ticks* wake the job. A *temporary* view belongs to one subscription, and
 //! *upstreams* are the tables and views that a view reads.
 
@@ -133,7 +133,7 @@ impl Runner {
                 ended => ended,
             };
             // The published rows keep the store open. So the arms that open it again first withdraw them, for example
-            // through `rest`.
+            // through `withdraw_and_pause`.
             match ended {
                 Err(RunError::Rebuild(reason)) if starts < STARTS_MAX => {
                     starts += 1;
@@ -149,7 +149,7 @@ impl Runner {
                 Err(RunError::Reopen(reason)) => {
                     tracing::warn!(view = %self.context.shared.name(), %reason, "resuming from the view's last checkpoint");
                     self.context.shared.note_error(&reason);
-                    if self.context.rest(ViewState::Opening, self.context.options.retry_pause) {
+                    if self.context.withdraw_and_pause(ViewState::Opening, self.context.options.retry_pause) {
                         return Err(RunError::Stopped);
                     }
                 }
@@ -163,11 +163,11 @@ impl Runner {
                 }
                 Err(RunError::OutOfMemory(reason)) => {
                     self.rest_blocked(&reason)?;
-                    *self.context.readable_from.lock() = self.context.shard.applied();
+                    *self.context.earliest_step_end.lock() = self.context.shard.applied();
                 }
                 Err(RunError::UnfitValue(reason)) if !self.context.is_temporary => {
                     self.rest_blocked(&reason)?;
-                    *self.context.readable_from.lock() = self.context.shard.applied();
+                    *self.context.earliest_step_end.lock() = self.context.shard.applied();
                     self.context.must_compare_inputs.store(true, Ordering::Relaxed);
                 }
                 Err(RunError::DiskShortage { reason, awaited_bytes, discards_state }) => {
@@ -215,8 +215,9 @@ impl Runner {
 
         self.context.shared.note_error(reason);
         let reason = format!("{reason}; the view resumes automatically once this is fixed");
-        let is_stopped =
-            self.context.rest(ViewState::Stalled { reason }, self.context.options.retry_pause * BLOCKED_PAUSE_FACTOR);
+        let is_stopped = self
+            .context
+            .withdraw_and_pause(ViewState::Stalled { reason }, self.context.options.retry_pause * BLOCKED_PAUSE_FACTOR);
         if is_stopped { Err(RunError::Stopped) } else { Ok(()) }
     }
 
@@ -225,7 +226,10 @@ impl Runner {
     fn wait_for_disk(&self, reason: &str, awaited_bytes: u64) -> Result<(), RunError> {
         tracing::error!(view = %self.context.shared.name(), %reason, "view stalled");
         self.context.shared.note_error(reason);
-        while !self.context.rest(ViewState::Stalled { reason: reason.to_owned() }, self.context.options.retry_pause) {
+        while !self
+            .context
+            .withdraw_and_pause(ViewState::Stalled { reason: reason.to_owned() }, self.context.options.retry_pause)
+        {
             if self.context.make_disk_room(awaited_bytes) {
                 self.context.shared.set_state(ViewState::Opening);
                 return Ok(());

@@ -93,7 +93,7 @@ impl SharedView {
 
     /// Whether the store has not been opened again since it had this codec. Each opening creates a new one.
     pub fn is_opened_with(&self, codec: &Arc<RowCodec>) -> bool {
-        self.recent().is_some_and(|kept| Arc::ptr_eq(&kept.codec, codec))
+        self.recent_state().is_some_and(|published| Arc::ptr_eq(&published.codec, codec))
     }
 
     /// "table" or "view", for messages.

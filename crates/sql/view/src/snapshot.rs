@@ -40,11 +40,11 @@ pub struct Snapshot {
     view: Arc<SharedView>,
     codec: Arc<RowCodec>,
     pub lsn: Lsn,
-    rows: Pieces,
+    rows: PendingRows,
 }
 
 /// The remaining rows, first from memory and then from the table.
-struct Pieces {
+struct PendingRows {
     /// Concatenated rows from memory, with their multiplicities.
     bytes: Vec<u8>,
     ends: Vec<(usize, i64)>,
@@ -63,67 +63,78 @@ pub(crate) type Entries = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), T
 impl SharedView {
     /// As of `at`, or as of now.
     pub(crate) fn snapshot(self: &Arc<Self>, at: Option<Lsn>) -> Result<Snapshot, SnapshotError> {
-        let kept = self.kept.read();
-        let at = at.or_else(|| Some(kept.as_ref()?.lsn)).unwrap_or_default();
-        self.snapshot_of(self.readable(kept.as_ref(), at)?, at)
+        let published = self.kept.read();
+        let at = at.or_else(|| Some(published.as_ref()?.lsn)).unwrap_or_default();
+        self.snapshot_of(self.readable(published.as_ref(), at)?, at)
     }
 
-    /// `kept` must be readable at `at`.
-    pub(crate) fn snapshot_of(self: &Arc<Self>, kept: &Published, at: Lsn) -> Result<Snapshot, SnapshotError> {
-        let mut pieces = Pieces { later: self.later(kept, at, &|_| true)?, ..Pieces::new() };
+    /// `published` must be readable at `at`.
+    pub(crate) fn snapshot_of(self: &Arc<Self>, published: &Published, at: Lsn) -> Result<Snapshot, SnapshotError> {
+        let mut pending = PendingRows { later: self.weights_after(published, at, &|_| true)?, ..PendingRows::new() };
         let mut in_memory = HashSet::new();
-        let rest = kept.result.stored_rest();
-        kept.result.for_each_in_memory(|storage_key, rows| {
-            rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
+        let rest = published.result.stored_rest();
+        published.result.for_each_in_memory(|storage_key, rows| {
+            rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
             if rest.is_some() {
                 in_memory.insert(storage_key.into());
             }
         });
-        pieces.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
-        Ok(Snapshot { view: Arc::clone(self), codec: Arc::clone(&kept.codec), lsn: at, rows: pieces })
+        pending.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
+        Ok(Snapshot { view: Arc::clone(self), codec: Arc::clone(&published.codec), lsn: at, rows: pending })
     }
 
     pub(crate) fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let kept = &*self.read_at(at)?;
-        let Some(storage_key) = self.storage_key(&kept.codec, key)? else { return Ok(None) };
-        let mut pieces = Pieces { later: self.later(kept, at, &|other| other == storage_key)?, ..Pieces::new() };
-        let rows = kept.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
+        let published = &*self.state_to_read(at)?;
+        let Some(storage_key) = self.storage_key(&published.codec, key)? else { return Ok(None) };
+        let mut pending = PendingRows {
+            later: self.weights_after(published, at, &|other| other == storage_key)?,
+            ..PendingRows::new()
+        };
+        let rows = published.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
         // This is a shortcut for the usual case: one row that has not changed since `at`.
-        if let ([(row, 1)], true) = (&rows[..], pieces.later.is_empty()) {
-            return Ok(Some(vec![kept.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
+        if let ([(row, 1)], true) = (&rows[..], pending.later.is_empty()) {
+            return Ok(Some(vec![published.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
         }
-        rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
-        let batches = pieces.batches(&kept.codec).collect::<Result<Vec<_>, _>>();
+        rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
+        let batches = pending.batches(&published.codec).collect::<Result<Vec<_>, _>>();
         batches.map(Some).map_err(|error| self.unreadable(error))
     }
 
     /// Like [`Self::lookup`] for many keys, with one array for each column of the key.
     pub(crate) fn lookup_keys(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
-        let kept = &*self.read_at(at)?;
-        let storage_keys = kept.codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
+        let published = &*self.state_to_read(at)?;
+        let storage_keys = published.codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
         let storage_keys = BTreeSet::from_iter(storage_keys.map_err(|error| self.unreadable(error))?);
 
-        let mut pieces =
-            Pieces { later: self.later(kept, at, &|storage_key| storage_keys.contains(storage_key))?, ..Pieces::new() };
+        let mut pending = PendingRows {
+            later: self.weights_after(published, at, &|storage_key| storage_keys.contains(storage_key))?,
+            ..PendingRows::new()
+        };
         for storage_key in &storage_keys {
-            let rows = kept.result.get(storage_key).map_err(|error| self.unreadable(error))?;
-            rows.iter().for_each(|(row, weight)| pieces.push(row, *weight));
+            let rows = published.result.get(storage_key).map_err(|error| self.unreadable(error))?;
+            rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
         }
-        pieces.batches(&kept.codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
+        pending.batches(&published.codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
     }
 
-    pub(crate) fn readable<'a>(&self, kept: Option<&'a Published>, at: Lsn) -> Result<&'a Published, SnapshotError> {
-        match kept {
-            Some(kept) if kept.is_readable(&self.shard) && at <= kept.lsn && !self.is_stopped() => Ok(kept),
+    pub(crate) fn readable<'a>(
+        &self,
+        published: Option<&'a Published>,
+        at: Lsn,
+    ) -> Result<&'a Published, SnapshotError> {
+        match published {
+            Some(published) if published.is_readable(&self.shard) && at <= published.lsn && !self.is_stopped() => {
+                Ok(published)
+            }
             _ => Err(self.refusal(at)),
         }
     }
 
     /// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes
     /// the job that maintains the table (`Stop::Close`), and the scan continues with its snapshot of the store.
-    pub(crate) fn check_opening(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
+    pub(crate) fn check_scan_is_valid(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
         self.registration.note_scan();
-        if !self.is_table || self.recent().is_some_and(|kept| kept.allows_scan(codec)) {
+        if !self.is_table || self.recent_state().is_some_and(|published| published.allows_scan(codec)) {
             return Ok(());
         }
 
@@ -147,23 +158,27 @@ impl SharedView {
         Ok(storage_keys.and_then(|mut storage_keys| storage_keys.pop()))
     }
 
-    /// The rows of a change that the window of `kept` has.
-    pub(crate) fn retained(&self, kept: &Published, piece: &Piece) -> Result<Arc<Change>, SnapshotError> {
-        let change = kept.window.load(piece, &kept.held).map_err(|error| self.unreadable(error))?;
+    /// The rows of a change that the window of `published` has.
+    pub(crate) fn load_recent_change(
+        &self,
+        published: &Published,
+        piece: &Piece,
+    ) -> Result<Arc<Change>, SnapshotError> {
+        let change = published.window.load(piece, &published.held).map_err(|error| self.unreadable(error))?;
         change.ok_or_else(|| self.unreadable("a retained change is missing in its store"))
     }
 
     /// Each row's change in multiplicity after `at`, for the storage keys that `is_wanted` accepts.
-    pub(crate) fn later(
+    pub(crate) fn weights_after(
         &self,
-        kept: &Published,
+        published: &Published,
         at: Lsn,
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
-        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
-            let change = self.retained(kept, piece)?;
-            let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
+        for piece in published.window.after(at).map_err(|gone| self.gone(at, gone))? {
+            let change = self.load_recent_change(published, piece)?;
+            let rows = published.window.encoded(&change, &published.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if is_wanted(&rows.storage_key(index)) {
                     *later.entry(rows.row(index).into()).or_default() += weight;
@@ -178,13 +193,13 @@ impl Snapshot {
     /// The rows of `entries` without the `later` changes.
     pub(crate) fn of_entries(
         view: &Arc<SharedView>,
-        kept: &Published,
+        published: &Published,
         lsn: Lsn,
         entries: Entries,
         later: HashMap<Box<[u8]>, i64>,
     ) -> Self {
-        let rows = Pieces { rest: Some((entries, HashSet::new())), later, ..Pieces::new() };
-        Self { view: Arc::clone(view), codec: Arc::clone(&kept.codec), lsn, rows }
+        let rows = PendingRows { rest: Some((entries, HashSet::new())), later, ..PendingRows::new() };
+        Self { view: Arc::clone(view), codec: Arc::clone(&published.codec), lsn, rows }
     }
 
     /// The same rows with only these columns.
@@ -204,9 +219,9 @@ impl Iterator for Snapshot {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rows.rest.is_some()
-            && let Err(error) = self.view.check_opening(&self.codec, self.lsn)
+            && let Err(error) = self.view.check_scan_is_valid(&self.codec, self.lsn)
         {
-            self.rows = Pieces::new();
+            self.rows = PendingRows::new();
             return Some(Err(error));
         }
 
@@ -216,14 +231,14 @@ impl Iterator for Snapshot {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum PieceError {
+enum ReadError {
     #[error(transparent)]
     Table(#[from] TablesError),
     #[error(transparent)]
     Arrow(#[from] ArrowError),
 }
 
-impl Pieces {
+impl PendingRows {
     fn new() -> Self {
         Self { bytes: Vec::new(), ends: Vec::new(), next: 0, rest: None, later: HashMap::new(), columns: None }
     }
@@ -233,11 +248,11 @@ impl Pieces {
         self.ends.push((self.bytes.len(), weight));
     }
 
-    fn batches(mut self, codec: &RowCodec) -> impl Iterator<Item = Result<RecordBatch, PieceError>> {
+    fn batches(mut self, codec: &RowCodec) -> impl Iterator<Item = Result<RecordBatch, ReadError>> {
         std::iter::from_fn(move || self.next_batch(codec))
     }
 
-    fn next_batch(&mut self, codec: &RowCodec) -> Option<Result<RecordBatch, PieceError>> {
+    fn next_batch(&mut self, codec: &RowCodec) -> Option<Result<RecordBatch, ReadError>> {
         loop {
             let rows = self.take_rows();
             if !rows.is_empty() {
@@ -246,7 +261,7 @@ impl Pieces {
                     Some(columns) => codec.decode_columns(rows, columns),
                     None => codec.decode(rows),
                 };
-                return Some(batch.map_err(PieceError::from));
+                return Some(batch.map_err(ReadError::from));
             }
             // Reading fills the cache of blocks, which all users share, so that memory is not attributed to this query.
             match daybook_account::for_all_users(|| self.refill()) {
@@ -278,7 +293,7 @@ impl Pieces {
     }
 
     /// Loads more rows: first from the table, then rows that have since been deleted. Returns false at the end.
-    fn refill(&mut self) -> Result<bool, PieceError> {
+    fn refill(&mut self) -> Result<bool, ReadError> {
         self.next = 0;
         self.bytes = Vec::new();
         self.ends = Vec::new();

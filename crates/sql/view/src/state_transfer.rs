@@ -53,7 +53,7 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
     }
     let export = move || -> Result<DumpPages, TablesError> {
         // A snapshot stays readable if a migration closes the store, and does not keep the next run from opening it.
-        let running = view.shared.kept.read().as_ref().map(|kept| kept.tables.snapshot());
+        let running = view.shared.kept.read().as_ref().map(|published| published.tables.snapshot());
         // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
         let snapshot = match running {
             Some(snapshot) => snapshot,

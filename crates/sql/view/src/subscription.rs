@@ -129,9 +129,11 @@ impl ViewHandle {
 
     /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
     pub fn has_changes_after(&self, from: Lsn, steps_max: usize) -> bool {
-        let kept = self.shared.kept.read();
-        let later =
-            kept.as_ref().filter(|kept| kept.window.erased_at <= from).and_then(|kept| kept.window.after(from).ok());
+        let published = self.shared.kept.read();
+        let later = published
+            .as_ref()
+            .filter(|published| published.window.erased_at <= from)
+            .and_then(|published| published.window.after(from).ok());
         later.is_some_and(|mut later| later.nth(steps_max).is_none())
     }
 
@@ -173,7 +175,7 @@ impl Subscription {
     pub(crate) fn new(view: Arc<SharedView>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
         let copies = view.status.copies();
-        let history = view.kept.read().as_ref().filter(|kept| kept.is_exact).map(Published::history);
+        let history = view.kept.read().as_ref().filter(|published| published.is_exact).map(Published::history);
         let taken = VecDeque::new();
         Self {
             schema: Arc::clone(&view.schema),
@@ -224,8 +226,11 @@ impl Subscription {
 
     /// The end of the step that has skipped `lsn`, or else `lsn` itself.
     pub fn end_of_step(&self, lsn: Lsn) -> Lsn {
-        let kept = self.view.kept.read();
-        let gap = kept.as_ref().filter(|kept| kept.is_exact).and_then(|kept| kept.window.pieces_after(lsn).err());
+        let published = self.view.kept.read();
+        let gap = published
+            .as_ref()
+            .filter(|published| published.is_exact)
+            .and_then(|published| published.window.pieces_after(lsn).err());
         match gap {
             Some(HistoryGap::Skipped { after, .. }) => after,
             _ => lsn,
@@ -258,7 +263,7 @@ impl Subscription {
 
     /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
     pub fn check_history(&self) -> Result<(), SubscriptionError> {
-        self.view.kept.read().as_ref().map_or(Ok(()), |kept| self.check_history_of(kept))
+        self.view.kept.read().as_ref().map_or(Ok(()), |published| self.check_history_of(published))
     }
 
     async fn next_event(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
@@ -317,20 +322,20 @@ impl Subscription {
         if view.is_stopped() {
             return Err(self.view().lost_column().unwrap_or_else(|| view.refusal(self.at).into()));
         }
-        let Some(kept) = guard.as_ref().filter(|kept| kept.is_readable(&view.shard)) else {
+        let Some(published) = guard.as_ref().filter(|published| published.is_readable(&view.shard)) else {
             drop(guard);
             return self.check_topic().map(|()| Taken::Nothing);
         };
 
-        self.history.get_or_insert(kept.history());
-        self.check_history_of(kept)?;
-        self.check_column_history(kept)?;
+        self.history.get_or_insert(published.history());
+        self.check_history_of(published)?;
+        self.check_column_history(published)?;
         if self.at < view.named_since() {
             return Err(self.fell_behind(view.named_since()));
         }
 
-        if self.at < kept.window.erased_at {
-            return Err(self.fell_behind(kept.window.first_after_erasure(kept.window.oldest())));
+        if self.at < published.window.erased_at {
+            return Err(self.fell_behind(published.window.first_after_erasure(published.window.oldest())));
         }
 
         self.take_from_inbox()?;
@@ -338,17 +343,17 @@ impl Subscription {
             return Ok(Taken::Part);
         }
         // The view was reopened from an older checkpoint and is catching up.
-        if kept.lsn < self.at {
+        if published.lsn < self.at {
             return Ok(Taken::Nothing);
         }
 
-        if let Some(step) = self.next_held_step(kept) {
+        if let Some(step) = self.next_held_step(published) {
             drop(guard);
             return self.take_piece(step);
         }
 
         let from = self.at;
-        let taken = self.take_from_window(kept).inspect_err(|_| self.keep_taken_before(from, from))?;
+        let taken = self.take_from_window(published).inspect_err(|_| self.keep_taken_before(from, from))?;
         let failures = self.needed.periods(&view, from..=self.at, self.has_begun);
         drop(guard);
 
@@ -377,8 +382,8 @@ impl Subscription {
         Ok(())
     }
 
-    fn take_from_window(&mut self, kept: &Published) -> Result<Taken, SubscriptionError> {
-        let after = kept.window.after(self.at).map_err(|gone| match gone {
+    fn take_from_window(&mut self, published: &Published) -> Result<Taken, SubscriptionError> {
+        let after = published.window.after(self.at).map_err(|gone| match gone {
             HistoryGap::Before { oldest } => self.fell_behind(oldest),
             HistoryGap::Skipped { after, .. } => self.fell_behind(after),
         })?;
@@ -389,7 +394,7 @@ impl Subscription {
                 return Ok(Taken::Part);
             }
 
-            let change = self.view.retained(kept, piece)?;
+            let change = self.view.load_recent_change(published, piece)?;
             bytes += change.batch.rows.get_array_memory_size();
             let selected = match self.selection() {
                 Some(selection) => selection.part_of(&change).map_err(|error| self.view.unreadable(error))?,
@@ -399,14 +404,14 @@ impl Subscription {
             self.at = piece.lsn;
         }
 
-        self.at = kept.lsn;
+        self.at = published.lsn;
         Ok(Taken::All)
     }
 
-    fn check_history_of(&self, kept: &Published) -> Result<(), SubscriptionError> {
+    fn check_history_of(&self, published: &Published) -> Result<(), SubscriptionError> {
         let is_copied = self.view.status.copies() != self.copies;
-        let is_rewritten = self.history.is_some_and(|history| history != kept.history());
-        if is_copied || is_rewritten { Err(self.fell_behind(kept.lsn)) } else { Ok(()) }
+        let is_rewritten = self.history.is_some_and(|history| history != published.history());
+        if is_copied || is_rewritten { Err(self.fell_behind(published.lsn)) } else { Ok(()) }
     }
 
     /// A table whose topic was deleted waits for a new one. Its subscribers must not keep the rows meanwhile.

@@ -218,43 +218,43 @@ impl Upstreams {
 
 impl Upstream {
     /// The changes of `view` after `from` and up to `to` that are not consumed yet, if they continue the consumed rows.
-    fn changes(&self, view: &SharedView, kept: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
-        let history = kept.history_of(self.projection(view, kept).ok()?.positions.iter().copied());
-        if self.history != Some(history) || !kept.is_readable(&view.shard) {
+    fn changes(&self, view: &SharedView, published: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
+        let history = published.history_of(self.projection(view, published).ok()?.positions.iter().copied());
+        if self.history != Some(history) || !published.is_readable(&view.shard) {
             return None;
         }
 
         // A step with several pieces was stored before it was published, so it has the same pieces after a crash.
         let Cursor { lsn, pieces } = self.cursor;
-        let later = kept.window.pieces_after(if pieces == 0 { from.max(lsn) } else { from }).ok()?;
+        let later = published.window.pieces_after(if pieces == 0 { from.max(lsn) } else { from }).ok()?;
         let unread = later.skip_while(|piece| piece.lsn < lsn).skip(pieces as usize);
         Some(unread.take_while(|piece| piece.lsn <= to).collect())
     }
 
     /// Finds the columns that the plan reads in `view`. The result of the last step is used again, unless `view` has
     /// opened its state again since.
-    fn projection(&self, view: &SharedView, kept: &Published) -> Result<Arc<Projection>, RunError> {
-        match self.followed.as_ref().filter(|followed| Arc::ptr_eq(&followed.opening, &kept.codec)) {
+    fn projection(&self, view: &SharedView, published: &Published) -> Result<Arc<Projection>, RunError> {
+        match self.followed.as_ref().filter(|followed| Arc::ptr_eq(&followed.opening, &published.codec)) {
             Some(followed) => Ok(Arc::clone(&followed.projection)),
             None => Projection::new(&self.input, view).map(Arc::new),
         }
     }
 
-    /// The present history of `view`, whose published state is `kept`. `None` if it cannot be read at `lsn`.
+    /// The present history of `view`, whose published state is `published`. `None` if it cannot be read at `lsn`.
     fn history_at(
         &self,
         view: &Arc<SharedView>,
-        kept: Option<&Published>,
+        published: Option<&Published>,
         lsn: Lsn,
     ) -> Result<Option<History>, RunError> {
-        let is_readable = |kept: &&Published| {
-            kept.is_readable(&view.shard) && lsn <= kept.lsn && kept.window.pieces_after(lsn).is_ok()
+        let is_readable = |published: &&Published| {
+            published.is_readable(&view.shard) && lsn <= published.lsn && published.window.pieces_after(lsn).is_ok()
         };
-        let Some(kept) = kept.filter(is_readable) else { return Ok(None) };
+        let Some(published) = published.filter(is_readable) else { return Ok(None) };
 
-        let projection = self.projection(view, kept)?;
-        let id = kept.history_of(projection.positions.iter().copied());
-        Ok(Some(History { view: Arc::clone(view), opening: Arc::clone(&kept.codec), id, projection }))
+        let projection = self.projection(view, published)?;
+        let id = published.history_of(projection.positions.iter().copied());
+        Ok(Some(History { view: Arc::clone(view), opening: Arc::clone(&published.codec), id, projection }))
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
@@ -266,7 +266,7 @@ impl Upstream {
 
         let guard = view.kept.read();
         let Some(history) = self.history_at(view, guard.as_ref(), to)? else { return Ok(None) };
-        if let Some(changes) = guard.as_ref().and_then(|kept| self.changes(view, kept, from, to)) {
+        if let Some(changes) = guard.as_ref().and_then(|published| self.changes(view, published, from, to)) {
             return Ok(Some(Feed { history, rows: FeedRows::Changes(changes) }));
         }
         drop(guard);
@@ -292,7 +292,8 @@ impl Upstream {
         };
         let mut known = self.followed.iter().map(|followed| Arc::clone(&followed.view)).chain(predecessor);
 
-        let has_history = |view: &Arc<SharedView>| view.kept.read().as_ref().is_some_and(|kept| kept.history() == id);
+        let has_history =
+            |view: &Arc<SharedView>| view.kept.read().as_ref().is_some_and(|published| published.history() == id);
         let old = known.find(|view| matches!(view.links().role, Role::Replaced { .. }) && has_history(view))?;
         let rows = old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)?;
         Some((rows, Projection::new(&self.input, &old).ok()?))

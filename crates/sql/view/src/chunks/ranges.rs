@@ -175,9 +175,9 @@ impl ChunkRanges {
     }
 
     /// Gives up the chunks that the cache no longer has or that are no longer useful, and combines the ranges without any.
-    pub fn forget_useless(&mut self, chunks: &ChunksById, rows_min: usize) {
+    pub fn drop_useless_chunks(&mut self, chunks: &ChunksById, rows_min: usize) {
         let useless = self.all.iter_mut().filter(|range| range.task(chunks, rows_min) == Some(Task::Forget));
-        useless.for_each(ChunkRange::forget);
+        useless.for_each(ChunkRange::drop_chunks);
 
         self.all.dedup_by(|next, previous| {
             let is_combined = previous.log.is_none() && next.log.is_none();
@@ -216,8 +216,8 @@ impl ChunkRanges {
         self.recount();
     }
 
-    pub fn forget(&mut self, index: usize) {
-        self.all[index].forget();
+    pub fn drop_chunks(&mut self, index: usize) {
+        self.all[index].drop_chunks();
         self.recount();
     }
 
@@ -244,7 +244,7 @@ impl ChunkRanges {
                 break;
             }
             bytes -= range.log_bytes() + range.bitmap_bytes();
-            range.forget();
+            range.drop_chunks();
             range.is_scanned = false;
         }
         self.recount();
@@ -274,7 +274,7 @@ impl ChunkRange {
         if self.chunks.is_some_and(|ids| ids.patch.is_some()) { self.row_count() / 8 } else { 0 }
     }
 
-    fn forget(&mut self) {
+    fn drop_chunks(&mut self) {
         self.chunks = None;
         self.log = None;
         self.scan_cost = 0;

@@ -149,9 +149,9 @@ impl ViewHandle {
             return Err(view.refusal(at));
         }
 
-        let chunks = Arc::clone(&view.read_at(at)?.chunks);
+        let chunks = Arc::clone(&view.state_to_read(at)?.chunks);
         // `set` has the files of the relation in the column cache, and is `None` if it cannot use the cache now.
-        let set = chunks.set(&view);
+        let set = chunks.cache_files(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
         let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(at, threads), Order::Any)?;
@@ -162,9 +162,9 @@ impl ViewHandle {
     /// in batches of up to `rows_max`. The first cursor is empty. The caller must check for failing and unfit rows.
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let chunks = view.readable(view.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
+        let chunks = view.readable(view.kept.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
         // Chunks can only be read from their beginning, so a scan that continues at a cursor reads the store.
-        let set = chunks.set(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
+        let set = chunks.cache_files(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
 
         // Cursors need the rows in the order of their keys. But if there is only one range without chunks,
         // `scan_ranges` takes a shortcut that returns them in no order. So the keys are always divided: at the cursor,
@@ -198,8 +198,8 @@ impl Iterator for ColumnRows {
 impl SharedView {
     /// The ascending `columns` of the rows at `at`, from the chunks that exist.
     pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
-        let chunks = self.readable(self.kept.read().as_ref(), at).map(|kept| Arc::clone(&kept.chunks))?;
-        let ranges = self.scan_ranges(at, chunks.set(self).as_ref(), &[], Order::Any)?;
+        let chunks = self.readable(self.kept.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
+        let ranges = self.scan_ranges(at, chunks.cache_files(self).as_ref(), &[], Order::Any)?;
         Ok(ColumnRows { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
     }
 
@@ -211,27 +211,31 @@ impl SharedView {
         keys: &[Bytes],
         order: Order,
     ) -> Result<Vec<RangeRows>, SnapshotError> {
-        let kept = &*self.read_at(at)?;
+        let published = &*self.state_to_read(at)?;
         let part = |bounds, rows, source| RangeRows {
             view: Arc::clone(self),
-            codec: Arc::clone(&kept.codec),
+            codec: Arc::clone(&published.codec),
             at,
             bounds,
             rows,
             source,
         };
 
-        let planned = plan_ranges(&kept.chunks, set, keys, order);
+        let planned = plan_ranges(&published.chunks, set, keys, order);
         // A single range without chunks is the whole relation. A plain snapshot serves it, which takes the rows that
         // are in memory from there, in no order.
         if let [Planned { bounds, rows, cached: None }] = &planned[..] {
-            let whole = Box::new(Mutex::new(Some(self.snapshot_of(kept, at)?)));
+            let whole = Box::new(Mutex::new(Some(self.snapshot_of(published, at)?)));
             return Ok(vec![part(bounds.clone(), *rows, Source::Store(whole))]);
         }
 
-        let later = self.later_in(kept, at, &Vec::from_iter(planned.iter().map(|range| range.bounds.clone())))?;
+        let later = self.weights_after_by_range(
+            published,
+            at,
+            &Vec::from_iter(planned.iter().map(|range| range.bounds.clone())),
+        )?;
         let uncached = planned.iter().filter(|range| range.cached.is_none()).map(|range| range.bounds.clone());
-        let mut entries = open_ranges(&kept.result, &Vec::from_iter(uncached)).into_iter();
+        let mut entries = open_ranges(&published.result, &Vec::from_iter(uncached)).into_iter();
 
         let mut parts = Vec::new();
         for (Planned { bounds, rows, cached }, later) in planned.into_iter().zip(later) {
@@ -242,7 +246,8 @@ impl SharedView {
                     Source::Chunks(Box::new(CachedRows { chunks, log, later, resolved: Mutex::default() }))
                 }
                 None => {
-                    let snapshot = entries.next().map(|entries| Snapshot::of_entries(self, kept, at, entries, later));
+                    let snapshot =
+                        entries.next().map(|entries| Snapshot::of_entries(self, published, at, entries, later));
                     Source::Store(Box::new(Mutex::new(snapshot)))
                 }
             };
@@ -253,11 +258,11 @@ impl SharedView {
 
     /// Keys that divide the large ranges without chunks. Any keys give the same rows, so the store is read without the lock.
     fn dividing_keys(&self, at: Lsn, threads: usize) -> Vec<Bytes> {
-        let guard = self.read_at(at).ok();
-        let Some(kept) = guard.as_ref().filter(|_| threads > 1) else { return Vec::new() };
-        let part_rows = (kept.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
+        let guard = self.state_to_read(at).ok();
+        let Some(published) = guard.as_ref().filter(|_| threads > 1) else { return Vec::new() };
+        let part_rows = (published.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
 
-        let ranges = kept.chunks.ranges.lock();
+        let ranges = published.chunks.ranges.lock();
         let large = ranges
             .all
             .iter()
@@ -266,7 +271,7 @@ impl SharedView {
         let large = Vec::from_iter(large.map(|(index, range)| {
             let bounds = ranges.bounds(index);
             let count = (range.row_count() / part_rows).min(threads * PARTS_PER_THREAD);
-            (kept.result.stored_range(&bounds.start, &bounds.end), count)
+            (published.result.stored_range(&bounds.start, &bounds.end), count)
         }));
         drop(ranges);
         drop(guard);
@@ -283,10 +288,10 @@ impl SharedView {
     /// they estimate its minimum and its maximum. `None` unless the column has integers or times.
     fn values_at_ends(&self, column: usize) -> Option<[ScalarValue; 2]> {
         let data_type = self.schema.field(column).data_type();
-        let guard = self.recent();
-        let kept = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
+        let guard = self.recent_state();
+        let published = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
 
-        let changed = || kept.result.changed().filter(|(_, rows)| !rows.is_empty());
+        let changed = || published.result.changed().filter(|(_, rows)| !rows.is_empty());
         let ends = [
             changed().min_by_key(|(storage_key, _)| *storage_key),
             changed().max_by_key(|(storage_key, _)| *storage_key),
@@ -294,8 +299,8 @@ impl SharedView {
         let ends =
             ends.into_iter().flatten().map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
         let mut ends: Vec<(Bytes, Rows)> = ends.collect();
-        let codec = Arc::clone(&kept.codec);
-        let mut stored = kept.result.stored_range(&[], &[u8::MAX]);
+        let codec = Arc::clone(&published.codec);
+        let mut stored = published.result.stored_range(&[], &[u8::MAX]);
         drop(guard);
 
         ends.extend([stored.next(), stored.next_back()].into_iter().flatten().flatten());
@@ -373,13 +378,14 @@ impl RangeRows {
             return [stored, Box::new(std::iter::empty())];
         };
 
-        // `check_opening` ends the scan with an error if the table was erased or written again since it began.
+        // `check_scan_is_valid` ends the scan with an error if the table was erased or written again since it began.
         parts.map(|batches| {
             let view = Arc::clone(&self.view);
             let codec = Arc::clone(&self.codec);
             let at = self.at;
-            let checked = batches
-                .map(move |rows| view.check_opening(&codec, at).and(rows.map_err(|error| view.unreadable(error))));
+            let checked = batches.map(move |rows| {
+                view.check_scan_is_valid(&codec, at).and(rows.map_err(|error| view.unreadable(error)))
+            });
             Box::new(checked) as RowBatches
         })
     }
@@ -426,14 +432,14 @@ impl RangeRows {
     fn open_store(&self) -> Result<Snapshot, SnapshotError> {
         let view = &self.view;
         let bounds = std::slice::from_ref(&self.bounds);
-        let kept = &*view.read_at(self.at)?;
-        if !kept.allows_scan(&self.codec) {
+        let published = &*view.state_to_read(self.at)?;
+        if !published.allows_scan(&self.codec) {
             return Err(view.changed_during_scan());
         }
 
-        let entries = open_ranges(&kept.result, bounds).remove(0);
-        let later = view.later_in(kept, self.at, bounds)?.remove(0);
-        Ok(Snapshot::of_entries(view, kept, self.at, entries, later))
+        let entries = open_ranges(&published.result, bounds).remove(0);
+        let later = view.weights_after_by_range(published, self.at, bounds)?.remove(0);
+        Ok(Snapshot::of_entries(view, published, self.at, entries, later))
     }
 
     fn cached(&self) -> Option<&CachedRows> {
@@ -472,8 +478,8 @@ impl Part for QueryPart {
         let mut statistics = ColumnStatistics::new_unknown();
         let Some(key) = view.key.as_deref().filter(|key| key.first() == Some(&column)) else { return statistics };
 
-        if let Some(kept) = view.recent().filter(|_| key.len() == 1) {
-            statistics.distinct_count = Precision::Inexact(kept.result.count() as usize);
+        if let Some(published) = view.recent_state().filter(|_| key.len() == 1) {
+            statistics.distinct_count = Precision::Inexact(published.result.count() as usize);
         }
         if let Some([min, max]) = view.values_at_ends(column) {
             statistics.min_value = Precision::Inexact(min);

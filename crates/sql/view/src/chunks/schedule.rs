@@ -36,11 +36,11 @@ impl RelationChunks {
     /// caller must hold no lock.
     pub fn maintain(self: &Arc<Self>, shared: &Arc<SharedView>, bytes_max: usize) {
         let mut ranges = self.ranges.lock();
-        let has_forgotten = ranges.limit_memory(bytes_max);
+        let has_dropped = ranges.limit_memory(bytes_max);
         let has_large_logs = ranges.has_large_logs();
         drop(ranges);
 
-        let has_unused = self.has_unused_chunks.fetch_or(has_forgotten, Ordering::AcqRel) || has_forgotten;
+        let has_unused = self.has_unused_chunks.fetch_or(has_dropped, Ordering::AcqRel) || has_dropped;
         if !has_large_logs && !has_unused {
             return;
         }
@@ -51,7 +51,7 @@ impl RelationChunks {
             return self.has_unused_chunks.store(false, Ordering::Release);
         }
 
-        match self.set(shared) {
+        match self.cache_files(shared) {
             Some(set) => self.request(shared, &set),
             // Without a set, the logs cannot be written to files. The limit 0 frees them by giving up all chunks.
             None if has_large_logs => _ = self.ranges.lock().limit_memory(0),
@@ -72,7 +72,7 @@ impl RelationChunks {
         let has_begun = ranges.load.has_begun(rows, options.chunk_rows.div_ceil(LOAD_CHUNK_DIVISOR));
         drop(ranges);
 
-        if has_begun && let Some(set) = self.set(shared) {
+        if has_begun && let Some(set) = self.cache_files(shared) {
             self.ranges.lock().load.observe(rows, Instant::now());
             self.request(shared, &set);
         }
@@ -101,7 +101,7 @@ impl RelationChunks {
     }
 
     /// `None` if the relation cannot use the cache now. That includes rows which may have an erased record.
-    pub(super) fn set(&self, shared: &SharedView) -> Option<ChunkSet> {
+    pub(super) fn cache_files(&self, shared: &SharedView) -> Option<ChunkSet> {
         if self.cache.options().disk_bytes_max == 0 {
             return None;
         }

@@ -53,16 +53,16 @@ pub(super) fn keys_between(first: &[u8], last: &[u8], count: usize) -> Vec<Bytes
 impl SharedView {
     /// For each of `ranges`, by how much the count of each row has changed after `at`. A scan subtracts this from the
     /// latest rows to get those at `at`.
-    pub(super) fn later_in(
+    pub(super) fn weights_after_by_range(
         &self,
-        kept: &Published,
+        published: &Published,
         at: Lsn,
         ranges: &[KeyBounds],
     ) -> Result<Vec<LaterChanges>, SnapshotError> {
         let mut later = vec![LaterChanges::new(); ranges.len()];
-        for piece in kept.window.after(at).map_err(|gone| self.gone(at, gone))? {
-            let change = self.retained(kept, piece)?;
-            let rows = kept.window.encoded(&change, &kept.codec).map_err(|error| self.unreadable(error))?;
+        for piece in published.window.after(at).map_err(|gone| self.gone(at, gone))? {
+            let change = self.load_recent_change(published, piece)?;
+            let rows = published.window.encoded(&change, &published.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if let Some(range) = range_of(ranges, &rows.storage_key(index)) {
                     *later[range].entry(rows.row(index).into()).or_default() += weight;

@@ -70,7 +70,7 @@ impl RelationChunks {
         }
 
         let chunks = ChunksById::of(set);
-        ranges.forget_useless(&chunks, set.rows_min());
+        ranges.drop_useless_chunks(&chunks, set.rows_min());
         let next = ranges.next_task(&chunks, set.rows_min()).or_else(|| ranges.task_of_load(set.chunk_rows()));
         if next.is_none() {
             ranges.load.finish();
@@ -92,7 +92,7 @@ impl RelationChunks {
 
         // Without room for new chunks, the old ones are still exact.
         if progress.as_ref().is_err_and(|error| chunks.is_none() || !matches!(error, CacheError::Full)) {
-            self.ranges.lock().forget(index);
+            self.ranges.lock().drop_chunks(index);
             self.has_unused_chunks.store(true, Ordering::Release);
         }
 
@@ -118,7 +118,7 @@ impl RelationChunks {
         let end = self.write_entries(&mut writer, start.entries, rows_max)?;
         self.ranges.lock().all[index].is_scanned = false;
         if writer.rows() == 0 {
-            self.ranges.lock().forget(index);
+            self.ranges.lock().drop_chunks(index);
             return Ok(WorkStatus::More);
         }
 
@@ -145,18 +145,19 @@ impl RelationChunks {
 
     /// `None` if the rows cannot be read now.
     fn begin_base(&self, shared: &SharedView, index: usize) -> Option<BaseStart> {
-        let kept = shared.kept.read();
-        let kept =
-            kept.as_ref().filter(|kept| std::ptr::eq(&*kept.chunks, self) && !kept.awaits_erasure(&shared.shard))?;
+        let published = shared.kept.read();
+        let published = published
+            .as_ref()
+            .filter(|published| std::ptr::eq(&*published.chunks, self) && !published.awaits_erasure(&shared.shard))?;
 
         // A load is nearly always in the middle of a large step. Chunks do not depend on LSNs, so it need not be complete.
         let mut ranges = self.ranges.lock();
         let is_loading = ranges.load.is_ascending() && self.is_between_parts.load(Ordering::Acquire);
-        if !kept.is_exact && !is_loading {
+        if !published.is_exact && !is_loading {
             return None;
         }
 
-        let entries = open_ranges(&kept.result, &[ranges.bounds(index)]).pop()?;
+        let entries = open_ranges(&published.result, &[ranges.bounds(index)]).pop()?;
         let range = &mut ranges.all[index];
         Some(BaseStart {
             entries,
@@ -227,7 +228,7 @@ impl RelationChunks {
         }
 
         if bytes > UNDIVIDED_BYTES_MAX {
-            self.ranges.lock().forget(index);
+            self.ranges.lock().drop_chunks(index);
             self.has_unused_chunks.store(true, Ordering::Release);
             return Ok(());
         }
@@ -263,7 +264,7 @@ impl RelationChunks {
     /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
     fn is_open_in(&self, shared: &SharedView) -> bool {
         let is_running = shared.requests.stop() == Stop::Not;
-        is_running && shared.kept.read().as_ref().is_some_and(|kept| std::ptr::eq(&*kept.chunks, self))
+        is_running && shared.kept.read().as_ref().is_some_and(|published| std::ptr::eq(&*published.chunks, self))
     }
 }
 

@@ -7,7 +7,7 @@
 //! A materialized view is *bound*: its `Binding` records what its names meant when its state was created. The methods
 //! use these helpers of `draft.rs`:
 //! - `prepare` returns a definition, after it has stored the bindings that could not be derived after the change.
-//! - `store` gives a definition a new text, and `store_again` only makes this draft its last change.
+//! - `store` gives a definition a new text, and `mark_as_altered` only makes this draft its last change.
 //! - `annotate` adds a change that affects no dependent, such as a property.
 //! - `update_dependents` plans the users of redefined names again. `update_valid_dependents` tolerates an invalid one.
 //!
@@ -121,7 +121,7 @@ impl Draft {
         self.redefined.insert(table.name.clone());
 
         // With this change, a view that is created before the commit is a conflict.
-        self.store_again(&table)?;
+        self.mark_as_altered(&table)?;
         self.update_valid_dependents()
     }
 
@@ -234,7 +234,7 @@ impl Draft {
         let key = SQL_ONLY_TOPIC_KEY.to_owned();
         let value = indexes_of(&table).any(|(_, index)| index.is_unique()).then(|| topic.clone());
 
-        self.store_again(&table)?;
+        self.mark_as_altered(&table)?;
         self.annotate(DefinitionChange::SetProperty { name: name.to_owned(), key, value, must_exist: Vec::new() })
     }
 

@@ -5,14 +5,14 @@
 //! replace a relation in this way: they rename `orders` to `orders_old`, and then `orders_new` to `orders`. The views
 //! of `orders` then read the new relation.
 //!
-//! `Draft::vacated` lists the names that renames have freed. `Draft::redefined` has the names whose meaning has
+//! `Draft::former_names` lists the names that renames have freed. `Draft::redefined` has the names whose meaning has
 //! changed, so that their users are planned again. A definition with a `future_name` is the temporary replacement of a
 //! materialized view, and does not count as a user.
 //!
 //! This file extends `Draft` (`draft.rs`). Its field `base` has the definitions of the log, and `definitions` has them
 //! with the changes so far. `prepare` and `complete_binding` store the *binding* of a materialized view, which records
 //! what its names mean, before a change makes that impossible to derive. `store` gives a definition a new text, and
-//! `store_again` only makes this draft its last change. `update_valid_dependents` plans the users of the redefined
+//! `mark_as_altered` only makes this draft its last change. `update_valid_dependents` plans the users of the redefined
 //! names again. A *plain view* is one that is not materialized.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,7 @@ impl Draft {
             // Until it is stored, the name of the state is derived from that of the view.
             self.complete_binding(moved)?;
             if moved.kind.is_relation() {
-                self.vacate(moved, moved.id == old.id);
+                self.note_former_name(moved, moved.id == old.id);
             }
         }
         self.apply(DefinitionChange::Move { name: old.name.clone(), to: to.to_owned() }).map(drop)
@@ -99,8 +99,8 @@ impl Draft {
     }
 
     /// Records that `relation` loses its name, and which users have meant it by that name.
-    fn vacate(&mut self, relation: &CatalogItem, passes_users: bool) {
-        let earlier = Vec::from_iter(self.vacated.iter().filter(|former| former.relation == relation.id));
+    fn note_former_name(&mut self, relation: &CatalogItem, passes_users: bool) {
+        let earlier = Vec::from_iter(self.former_names.iter().filter(|former| former.relation == relation.id));
         let means_name = |user: &&Arc<CatalogItem>| {
             let is_own_policy = user.as_policy().is_some_and(|(table, _)| table == relation.name);
             let is_listed = earlier.iter().any(|former| former.users.contains(&user.id));
@@ -108,7 +108,7 @@ impl Draft {
         };
 
         let users = self.definitions.users(&relation.name).filter(means_name).map(|user| user.id).collect();
-        self.vacated.push(FormerName { name: relation.name.clone(), relation: relation.id, users, passes_users });
+        self.former_names.push(FormerName { name: relation.name.clone(), relation: relation.id, users, passes_users });
     }
 
     /// Lets the users of each former name read the relation that has taken it.
@@ -118,18 +118,18 @@ impl Draft {
     pub(super) fn pass_dependents(&mut self, is_final: bool) -> Result<(), DraftError> {
         let before = Arc::clone(&self.definitions);
         let mut passed = BTreeMap::<DefinitionId, Successors>::new();
-        for former in &self.vacated {
+        for former in &self.former_names {
             let Some(names) = former.succession(&before) else { continue };
             former.users.iter().for_each(|user| passed.entry(*user).or_default().extend([names.clone()]));
         }
 
         // Postpone each user that would be passed to a relation which it still reads under a name that is free.
-        for former in self.vacated.iter().filter(|former| !is_final && before.get(&former.name).is_none()) {
+        for former in self.former_names.iter().filter(|former| !is_final && before.get(&former.name).is_none()) {
             let Some(relation) = before.by_id(former.relation) else { continue };
             passed
                 .retain(|user, names| !former.users.contains(user) || names.values().all(|new| *new != relation.name));
         }
-        for former in self.vacated.iter_mut().filter(|former| former.succession(&before).is_some()) {
+        for former in self.former_names.iter_mut().filter(|former| former.succession(&before).is_some()) {
             former.users.retain(|user| !passed.contains_key(user));
         }
 
@@ -145,7 +145,7 @@ impl Draft {
             // be the entry of this draft.
             let successor = self.prepare(successor)?;
             if successor.kind == DefinitionKind::MaterializedView {
-                self.store_again(&successor)?;
+                self.mark_as_altered(&successor)?;
             }
         }
         Ok(())
@@ -179,7 +179,7 @@ impl Draft {
     /// `FROM a.t, b.t`. The query as it is shown must remain valid too, because users run it to create the view again.
     pub(super) fn refuse_lost_names(&self) -> Result<(), DraftError> {
         let mut checked = BTreeSet::new();
-        for former in &self.vacated {
+        for former in &self.former_names {
             let Some(relation) = self.definitions.by_id(former.relation) else { continue };
 
             for user in former.users.iter().filter_map(|user| self.definitions.by_id(*user)) {

@@ -37,9 +37,13 @@ impl SharedView {
 
         // The result must be that of one LSN (`is_exact`), and must not be the undelivered rows of a sink (`outbox`).
         // It must have no failing rows either, because the next run does not know which reads would have to fail.
-        let is_complete =
-            |kept: &Published| kept.is_exact && kept.outbox.is_none() && self.failure_at(kept.lsn).is_none();
-        let frozen = self.current().filter(|kept| is_complete(kept)).and_then(|kept| kept.frozen().ok());
+        let is_complete = |published: &Published| {
+            published.is_exact && published.outbox.is_none() && self.failure_at(published.lsn).is_none()
+        };
+        let frozen = self
+            .current_state()
+            .filter(|published| is_complete(published))
+            .and_then(|published| published.frozen().ok());
         next.registration.set_earlier_result(frozen);
     }
 }

@@ -58,7 +58,8 @@ impl SharedView {
         }
 
         // If migrations follow each other quickly, this run is not open yet either.
-        let complete = self.current().filter(|kept| kept.is_exact).or_else(|| self.frozen.of_running_step())?;
+        let complete =
+            self.current_state().filter(|published| published.is_exact).or_else(|| self.frozen.of_running_step())?;
         let mut frozen = complete.frozen().ok()?;
         drop(complete);
         // Until it is open, the next run does not know which reads must fail because of values that do not fit their

@@ -93,30 +93,30 @@ impl ViewHandle {
     /// At least the rows of `range` at exactly `at`, in no order. `None` if the caller has to scan.
     pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let rows = view.read_range(&*view.read_at(at)?, at, range)?;
+        let rows = view.read_range(&*view.state_to_read(at)?, at, range)?;
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
     /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
     pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
-        let kept = self.shared.kept.read();
-        let kept = self.shared.readable(kept.as_ref(), earliest)?;
-        self.shared.check_failure(kept.lsn)?;
-        self.shared.read_range(kept, kept.lsn, range)
+        let published = self.shared.kept.read();
+        let published = self.shared.readable(published.as_ref(), earliest)?;
+        self.shared.check_failure(published.lsn)?;
+        self.shared.read_range(published, published.lsn, range)
     }
 }
 
 impl SharedView {
     fn read_range(
         &self,
-        kept: &Published,
+        published: &Published,
         at: Lsn,
         range: &KeyRange<'_>,
     ) -> Result<Option<RecordBatch>, SnapshotError> {
         let is_key = self.key.as_deref().is_some_and(|key| range.key.has_columns(key));
         let primary_key = self.key.iter().flatten().filter(|_| is_key && self.is_table);
         let encoder = KeyEncoder { primary_key: primary_key.map(|column| self.schema.field(*column)).collect() };
-        let Some(prefixes) = range.prefixes(&encoder).filter(|_| is_key || kept.indexes.has(range.key)) else {
+        let Some(prefixes) = range.prefixes(&encoder).filter(|_| is_key || published.indexes.has(range.key)) else {
             return Ok(None);
         };
         let Some(parts) = prefixes.iter().map(|prefix| range.bytes(&encoder, prefix)).collect::<Option<Vec<_>>>()
@@ -127,32 +127,32 @@ impl SharedView {
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
         // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
-        let entries: Entries<'_> = if let Some(index) = kept.indexes.prefix_of(range.key).filter(|_| !is_key) {
-            let entries = parts.flat_map(|part| of_index(kept, index, part, is_descending));
-            let Some(entries) = with_rows(kept, entries, range) else { return Ok(None) };
+        let entries: Entries<'_> = if let Some(index) = published.indexes.prefix_of(range.key).filter(|_| !is_key) {
+            let entries = parts.flat_map(|part| of_index(published, index, part, is_descending));
+            let Some(entries) = with_rows(published, entries, range) else { return Ok(None) };
             entries
         } else if range.equal.len() == range.key.parts.len() {
-            Box::new(parts.map(|part| kept.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
+            Box::new(parts.map(|part| published.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
         } else {
-            of_key(kept, parts.collect(), is_descending)
+            of_key(published, parts.collect(), is_descending)
         };
 
-        let later = self.later(kept, at, &|_| true)?;
+        let later = self.weights_after(published, at, &|_| true)?;
         let found = Found { decoded: Vec::new(), rows: Vec::new(), room: range.rows_max, bytes: 0, later };
         let prefix = prefixes.first().map_or(&[][..], Vec::as_slice);
         let Some(mut found) =
-            found.read(kept, range, &encoder, prefix, entries).map_err(|error| self.unreadable(error))?
+            found.read(published, range, &encoder, prefix, entries).map_err(|error| self.unreadable(error))?
         else {
             return Ok(None);
         };
 
         if !found.rows.is_empty() {
-            let rows = kept.codec.decode(found.rows.iter().map(|row| &row[..]));
+            let rows = published.codec.decode(found.rows.iter().map(|row| &row[..]));
             found.decoded.push(rows.map_err(|error| self.unreadable(error))?);
         }
         match &found.decoded[..] {
             [only] => Ok(Some(only.clone())),
-            all => concat_batches(kept.codec.schema(), all).map(Some).map_err(|error| self.unreadable(error)),
+            all => concat_batches(published.codec.schema(), all).map(Some).map_err(|error| self.unreadable(error)),
         }
     }
 }
@@ -219,7 +219,7 @@ impl Found {
     /// `None` if the rows are too many, or if the first rows cannot be determined.
     fn read(
         mut self,
-        kept: &Published,
+        published: &Published,
         range: &KeyRange<'_>,
         encoder: &KeyEncoder<'_>,
         prefix: &[u8],
@@ -243,7 +243,7 @@ impl Found {
             if self.rows.len() <= if self.decoded.is_empty() { missing } else { missing.max(TESTED_ROWS_MIN) } {
                 continue;
             }
-            let rows = kept.codec.decode(self.rows.iter().map(|row| &row[..])).ok();
+            let rows = published.codec.decode(self.rows.iter().map(|row| &row[..])).ok();
             let Some((count, rows)) = rows.and_then(|rows| Some(((first.passing)(&rows)?, rows))) else {
                 return Ok(None);
             };
@@ -284,10 +284,11 @@ impl Found {
 }
 
 /// The changed entries are not in order, so those of all `parts` are found and sorted at once.
-fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
+fn of_key(published: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
     let from = parts.iter().map(|keys| &keys.start[..]).min().unwrap_or_default();
     let to = parts.iter().map(|keys| &keys.end[..]).max().unwrap_or_default();
-    let mut changed = Vec::from_iter(kept.result.changed().filter(|(storage_key, _)| (from..to).contains(storage_key)));
+    let mut changed =
+        Vec::from_iter(published.result.changed().filter(|(storage_key, _)| (from..to).contains(storage_key)));
     changed.sort_unstable_by_key(|(storage_key, _)| *storage_key);
 
     Box::new(parts.into_iter().flat_map(move |keys| {
@@ -295,20 +296,20 @@ fn of_key(kept: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_
             [&keys.start, &keys.end].map(|key| changed.partition_point(|(storage_key, _)| *storage_key < &key[..]));
         let changed = Vec::from(&changed[start..end.max(start)]).into_iter();
         let changed = changed.map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
-        merged(kept.result.stored_range(&keys.start, &keys.end), changed, is_descending)
+        merged(published.result.stored_range(&keys.start, &keys.end), changed, is_descending)
     }))
 }
 
 /// The keys and values of an index, without its prefix.
 fn of_index<'k>(
-    kept: &'k Published,
+    published: &'k Published,
     prefix: &'k [u8],
     keys: Keys,
     is_descending: bool,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k {
     let [from, to] = [keys.start, keys.end].map(|key| [prefix, &key].concat());
-    let stored = kept.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, value)| (key, Some(value))));
-    let changed = kept.indexes.changed.range(from.clone()..to.max(from));
+    let stored = published.indexes.entries.range(&from, &to).map(|entry| entry.map(|(key, value)| (key, Some(value))));
+    let changed = published.indexes.changed.range(from.clone()..to.max(from));
     let changed = changed.map(|(key, value)| (Bytes::copy_from_slice(key), value.clone()));
 
     let present = move |(key, value): (Bytes, Option<Bytes>)| Some((key.slice(prefix.len()..), value?));
@@ -320,13 +321,13 @@ fn of_index<'k>(
 /// The entry of a large row has only its key, and looking that up costs far more than reading the entry. So if all entries
 /// are needed, they are counted first.
 fn with_rows<'k>(
-    kept: &'k Published,
+    published: &'k Published,
     entries: impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k,
     range: &KeyRange<'_>,
 ) -> Option<Entries<'k>> {
     let look_up = move |entry: Result<(Bytes, Bytes), TablesError>| -> Entry {
         let (key, value) = entry?;
-        Ok((key, entry::rows(&value, &kept.result)?))
+        Ok((key, entry::rows(&value, &published.result)?))
     };
     if range.first.is_some() {
         return Some(Box::new(entries.map(look_up)));

@@ -45,7 +45,7 @@
 //! *checkpoint* stores the state and the position on disk. A goal `skips_lsns` if its step combines several writes.
 //!
 //! After a step has run out of memory, it is retried with a later goal, in case the data was corrected.
-//! `context.readable_from` is the earliest such goal, so a position before it means that this step is a retry.
+//! `context.earliest_step_end` is the earliest such goal, so a position before it means that this step is a retry.
 //! `RunError::Reload` makes the view start again from the stored rows of its inputs.
 
 use std::time::Instant;
@@ -90,27 +90,27 @@ impl Live<'_> {
         let began = Instant::now();
         self.state.begin_step(goal.cut.lsn);
         let changed = self.input.new_records(goal.cut)?;
-        self.output.begin_step(&self.input.marks, self.input.position().lsn, goal);
+        self.output.begin_step(&self.input.sink_marks, self.input.position().lsn, goal);
         if !self.phase.is_exact() || goal.skips_lsns {
             self.input.measure(goal.cut, self.phase, &mut step);
         }
 
         self.state.set_clock(goal.cut.time);
-        self.finish_stored_chunk(goal, &mut step)?;
+        self.drain_restored_operators(goal, &mut step)?;
         for (number, feed) in feeds.into_iter().enumerate() {
             self.read_upstream(goal, number, feed, &mut step)?;
         }
         for new in &changed {
             self.read_partition(goal, new, &mut step)?;
             self.input.read_all(new);
-            self.state.note(Unstored::Changes);
+            self.state.note_unstored(Unstored::Changes);
         }
 
         self.follow_hidden_events(goal, &mut step)?;
 
         let has_new_times = self.state.set_watermarks(goal.cut.time, self.input.watermarks_at(goal.cut.lsn));
         if has_new_times || !step.inputs.is_empty() || !self.state.has_stepped() {
-            self.step_dataflow(goal, &mut step)?;
+            self.run_operators(goal, &mut step)?;
         }
         self.finish_backlog(goal, &mut step)?;
         self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
@@ -151,29 +151,29 @@ impl Live<'_> {
     /// At midnight, or when many windows close, that can be the whole state. Each run takes a part, which limits the memory.
     fn finish_backlog(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         while self.state.dataflow().has_backlog() {
-            self.finish_chunk(goal, step)?;
+            self.drain_operators(goal, step)?;
             if self.context.is_stopping() && !self.phase.is_exact() {
-                return Err(self.stop_in_between());
+                return Err(self.stop_mid_step());
             }
 
-            self.state.note(Unstored::Changes);
-            self.step_dataflow(goal, step)?;
+            self.state.note_unstored(Unstored::Changes);
+            self.run_operators(goal, step)?;
         }
         Ok(())
     }
 
     /// Runs the dataflow until no operator has deferred input, and publishes the changes whenever they are large. The
     /// dataflow must have received exactly the input up to the position.
-    pub(super) fn finish_chunk(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
+    pub(super) fn drain_operators(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         self.publish_if_large(goal, step)?;
         while self.state.dataflow().has_deferred_input() {
             if self.context.is_stopping() {
-                return Err(self.stop_in_between());
+                return Err(self.stop_mid_step());
             }
 
             let earlier = step.changes.len();
-            self.state.note(Unstored::Changes);
-            self.step_dataflow(goal, step)?;
+            self.state.note_unstored(Unstored::Changes);
+            self.run_operators(goal, step)?;
             // The input does not limit the number of these rows, and millions of narrow ones have few bytes.
             step.changes_bytes += step.changes[earlier..].iter().map(ZBatch::len).sum::<usize>() * APPLIED_ROW_BYTES;
             self.publish_if_large(goal, step)?;
@@ -185,13 +185,13 @@ impl Live<'_> {
     /// Processes the deferred input of the checkpoint from which the view has opened.
     ///
     /// If that input needs too much memory, no later correction of the data can reach it. Only a new build helps then.
-    fn finish_stored_chunk(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
+    fn drain_restored_operators(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         if !self.state.dataflow().has_deferred_input() {
             return Ok(());
         }
 
-        let is_retry = self.input.position().lsn < *self.context.readable_from.lock();
-        match self.finish_chunk(goal, step) {
+        let is_retry = self.input.position().lsn < *self.context.earliest_step_end.lock();
+        match self.drain_operators(goal, step) {
             Err(RunError::OutOfMemory(reason)) if is_retry && self.reads_only_stored_rows() => {
                 Err(RunError::Reload(reason))
             }
@@ -226,7 +226,7 @@ impl Live<'_> {
         // The view now follows another history of this upstream. After a restart, the earlier one can be gone, so the
         // last checkpoint is no longer enough to continue.
         if self.input.upstreams_mut().end_reading(number, history, goal.cut.lsn) {
-            self.state.note(Unstored::OnlyCopy);
+            self.state.note_unstored(Unstored::OnlyCopy);
         }
         Ok(())
     }
@@ -248,16 +248,16 @@ impl Live<'_> {
         step.input_bytes += change.rows.get_array_memory_size();
         step.records += change.len();
         step.done += change.len() as u64;
-        self.state.note(Unstored::Changes);
+        self.state.note_unstored(Unstored::Changes);
 
         let change = self.input.upstreams_mut().consume(number, change)?;
         let reached_us = || self.input.watermarks_at(self.input.position().lsn).collect();
         self.input.upstreams().check_final_rows(number, &change, reached_us)?;
 
         step.inputs.push((self.input.source_of_upstream(number), Input::Changes(change)));
-        if self.is_chunk_full(step) {
-            self.step_dataflow(goal, step)?;
-            self.finish_chunk(goal, step)?;
+        if self.is_input_full(step) {
+            self.run_operators(goal, step)?;
+            self.drain_operators(goal, step)?;
         }
         Ok(())
     }
@@ -277,7 +277,7 @@ impl Live<'_> {
         for (mut offsets, rows) in ranges {
             if let Some(mut reader) = rows.and_then(|rows| self.input.open_chunk(new, rows)) {
                 while self.input.read_chunk(new, &mut reader, step)? {
-                    self.step_if_full(goal, new, reader.next_offset(), step)?;
+                    self.run_operators_if_full(goal, new, reader.next_offset(), step)?;
                 }
                 offsets.start = reader.next_offset();
             }
@@ -318,27 +318,27 @@ impl Live<'_> {
                 Some(table) => self.apply_records(&table, goal, new.partition, records, step)?,
                 None => self.input.decode(new.partition, &records, step)?,
             }
-            self.step_if_full(goal, new, next, step)?;
+            self.run_operators_if_full(goal, new, next, step)?;
         }
         self.input.handle_missed(visible.take_missed(), new, read_to, self.phase)
     }
 
     /// Runs the dataflow if the step has enough input. It has all records of `new` before `next`.
-    fn step_if_full(
+    fn run_operators_if_full(
         &mut self,
         goal: Goal<'_>,
         new: &NewRecords,
         next: Offset,
         step: &mut StepBuffer,
     ) -> Result<(), RunError> {
-        if !self.is_chunk_full(step) {
+        if !self.is_input_full(step) {
             return Ok(());
         }
 
-        self.step_dataflow(goal, step)?;
+        self.run_operators(goal, step)?;
         self.input.read_up_to(new, next);
-        self.finish_chunk(goal, step)?;
-        if self.context.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
+        self.drain_operators(goal, step)?;
+        if self.context.is_stopping() { Err(self.stop_mid_step()) } else { Ok(()) }
     }
 
     /// Passes the changes of the rows of a table to the dataflow, which only combines them.
@@ -366,22 +366,22 @@ impl Live<'_> {
 
             // A truncation is one record, but can remove millions of rows. So each of its parts runs the dataflow.
             if batch.is_in_truncation() {
-                self.step_dataflow(goal, step)?;
-                self.finish_chunk(goal, step)?;
+                self.run_operators(goal, step)?;
+                self.drain_operators(goal, step)?;
             }
         }
     }
 
     /// Whether the dataflow must run. The size of the input counts after its expansion.
-    pub(super) fn is_chunk_full(&self, step: &StepBuffer) -> bool {
+    pub(super) fn is_input_full(&self, step: &StepBuffer) -> bool {
         step.records >= self.context.options.chunk_records
             || step.input_bytes >= self.context.memory.step_bytes_max() / 4
     }
 
     /// Runs the operators over the buffered input, records the failing rows, and buffers the changes of the result.
-    pub(super) fn step_dataflow(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
+    pub(super) fn run_operators(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
-        let is_partial = self.is_chunk_full(step) || self.state.dataflow().has_deferred_input();
+        let is_partial = self.is_input_full(step) || self.state.dataflow().has_deferred_input();
         step.records = 0;
         step.input_bytes = 0;
         let changes = self.state.step(std::mem::take(&mut step.inputs)).map_err(|error| match error {
@@ -415,8 +415,9 @@ impl Live<'_> {
     /// If the input `is_partial`, the correction can be in a later chunk. If the view has failing rows, its state can have
     /// more rows of an endless recursion than one step can retract.
     fn needs_new_state(&self, is_partial: bool) -> bool {
-        let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.readable_from.lock();
-        let has_failing_rows = self.context.shared.kept.read().as_ref().is_some_and(|kept| kept.failing.count() > 0);
+        let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.earliest_step_end.lock();
+        let has_failing_rows =
+            self.context.shared.kept.read().as_ref().is_some_and(|published| published.failing.count() > 0);
         self.reads_only_stored_rows() && is_retry && (is_partial || has_failing_rows)
     }
 
@@ -453,7 +454,7 @@ impl Live<'_> {
         let of = step.of;
         self.context.shared.set_state(match self.phase {
             Phase::Building => ViewState::Backfilling { done, of },
-            Phase::Exact | Phase::Between => ViewState::CatchingUp { done, of },
+            Phase::Exact | Phase::MidStep => ViewState::CatchingUp { done, of },
         });
         if self.ticked.elapsed() >= TICK {
             self.tick();
@@ -469,7 +470,7 @@ impl Live<'_> {
         if self.phase == Phase::Building {
             self.context.end_first_build()?;
             // Without a checkpoint, a restart would have to build the view again from input that can be gone by then.
-            self.state.note(Unstored::OnlyCopy);
+            self.state.note_unstored(Unstored::OnlyCopy);
         }
 
         let after = self.input.position().lsn;
@@ -502,7 +503,7 @@ impl Live<'_> {
 
     /// Ends a step early because the relation was asked to stop. In an orderly shutdown, it first stores the parts that
     /// were applied, so that the next start continues from there.
-    pub(super) fn stop_in_between(&mut self) -> RunError {
+    pub(super) fn stop_mid_step(&mut self) -> RunError {
         let is_closing = self.context.shared.requests.stop() == Stop::Close;
         if is_closing
             && !self.phase.is_exact()

@@ -20,8 +20,8 @@
 //! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
 //! options. `input.contained` has the *entry* of each stream: the range of versions that the operators contain, and
 //! when the stream is *due* for its next check. The end `OPEN` includes all later events. `VisibleEvents::next` is the
-//! version after the last event of the stream. `step_dataflow` runs the operators over the input that is buffered in
-//! `step`, and `finish_chunk` can then apply the changes and store a checkpoint. `state.note` records that the next
+//! version after the last event of the stream. `run_operators` runs the operators over the input that is buffered in
+//! `step`, and `drain_operators` can then apply the changes and store a checkpoint. `state.note` records that the next
 //! checkpoint has something to store.
 
 use std::ops::Range;
@@ -58,7 +58,7 @@ impl Live<'_> {
                 let visible = visible.map_err(|error| relation_failed(RelationError::from(error)))?;
 
                 for (name, visible) in names.iter().zip(visible) {
-                    let entry = self.input.entry(topic, name)?.unwrap_or(Contained::ALL);
+                    let entry = self.input.contained_versions(topic, name)?.unwrap_or(Contained::ALL);
                     self.follow_stream(goal, ChangingStream { topic, name, entry }, &visible, step)?;
                 }
             }
@@ -87,11 +87,11 @@ impl Live<'_> {
             // In one run of the operators, a retraction and an insertion would cancel each other.
             if stream.entry.is_clearing && !wanted.is_empty() {
                 let size = (step.records, step.input_bytes);
-                self.step_dataflow(goal, step)?;
+                self.run_operators(goal, step)?;
                 // That run has reset the size of the input. It is restored, so that many small streams still add up to
                 // a full chunk.
                 (step.records, step.input_bytes) = size;
-                self.step_if_enough_events(goal, step)?;
+                self.run_operators_if_enough_events(goal, step)?;
             }
             stream.entry.is_clearing = false;
             stream.entry.versions = wanted.start..wanted.start;
@@ -103,15 +103,15 @@ impl Live<'_> {
 
         // Only the events that a Kafka producer writes after a tombstone are hidden at the end of a stream.
         let end = if wanted.end < visible.next { wanted.end } else { OPEN };
-        self.input.set_entry(
+        self.input.set_contained_versions(
             stream.topic,
             stream.name,
             Contained { versions: wanted.start..end, is_clearing: false, due },
         )?;
-        self.state.note(Unstored::Changes);
+        self.state.note_unstored(Unstored::Changes);
         // A changed entry needs memory even without events, so it counts as input.
         step.records += 1;
-        self.step_if_enough_events(goal, step)
+        self.run_operators_if_enough_events(goal, step)
     }
 
     /// Retracts the `versions` at the start of the stream's range, or inserts those after its end.
@@ -132,20 +132,20 @@ impl Live<'_> {
             let Some(events) = events else { return Ok(()) };
 
             self.input.add_earlier_events(events, weight, self.phase, step)?;
-            self.input.set_entry(stream.topic, stream.name, stream.entry.clone())?;
-            self.state.note(Unstored::Changes);
-            self.step_if_enough_events(goal, step)?;
+            self.input.set_contained_versions(stream.topic, stream.name, stream.entry.clone())?;
+            self.state.note_unstored(Unstored::Changes);
+            self.run_operators_if_enough_events(goal, step)?;
         }
     }
 
     /// Runs the dataflow if the step has enough input. That can store a checkpoint, so all entries must be up to date.
-    fn step_if_enough_events(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
-        if !self.is_chunk_full(step) && !self.state.dataflow().has_deferred_input() {
+    fn run_operators_if_enough_events(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
+        if !self.is_input_full(step) && !self.state.dataflow().has_deferred_input() {
             return Ok(());
         }
 
-        self.step_dataflow(goal, step)?;
-        self.finish_chunk(goal, step)?;
-        if self.context.is_stopping() { Err(self.stop_in_between()) } else { Ok(()) }
+        self.run_operators(goal, step)?;
+        self.drain_operators(goal, step)?;
+        if self.context.is_stopping() { Err(self.stop_mid_step()) } else { Ok(()) }
     }
 }

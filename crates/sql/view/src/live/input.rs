@@ -15,7 +15,7 @@
 //! - *Missed* offsets had lost their records before the relation read them (`input/missed.rs`).
 //! - `phase.is_exact()` means that the position is the cut of one LSN, and `was_exact()` that the first build is
 //!   complete.
-//! - `context.readable_from` is the first LSN at which a step may end.
+//! - `context.earliest_step_end` is the first LSN at which a step may end.
 //! - A *hold* is the LSN up to which a dependent view or a sink has stored the changes of this relation.
 //!
 //! A *step* takes the relation from one LSN to a later one, and a *checkpoint* stores its state and its position on
@@ -70,7 +70,7 @@ pub(super) struct LiveInput<'a> {
     pub contained: Option<ContainedEvents>,
     initially_hidden: Option<HiddenEvents>,
     upstreams: Upstreams,
-    pub marks: Marks,
+    pub sink_marks: Marks,
     /// The position that the dataflow and the result have processed.
     position: Position,
     /// The position of the last checkpoint.
@@ -127,7 +127,7 @@ impl<'a> LiveInput<'a> {
             context,
             upstreams: Upstreams::open(context, tables, meta.get(HISTORIES).map_err(lost)?)?,
             inputs: context.compiled.inputs.iter().map(open).collect::<Result<_, _>>()?,
-            marks: Marks::default(),
+            sink_marks: Marks::default(),
             topics: BTreeMap::new(),
             catalog: context.shard.catalog(),
             has_found_topics: false,
@@ -245,11 +245,11 @@ impl<'a> LiveInput<'a> {
 
     /// The cut of the input topics at `lsn`, if the log or a sink still knows it.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        Some(self.only_inputs(&self.context.shard.cut_at(lsn).or_else(|| self.marks.cut_at(lsn))?))
+        Some(self.only_inputs(&self.context.shard.cut_at(lsn).or_else(|| self.sink_marks.cut_at(lsn))?))
     }
 
     /// The cuts of the marks after the position and before `end` at which the topics can still be read.
-    pub fn marked_cuts(&self, end: Lsn, phase: Phase) -> impl Iterator<Item = Cut> {
+    pub fn sink_batch_ends(&self, end: Lsn, phase: Phase) -> impl Iterator<Item = Cut> {
         let is_trimmed = move |cut: &Cut| {
             let topics = self.topics().filter_map(|topic| self.catalog.topic_by_id(topic));
             topics.flat_map(|topic| topic.partition_ids()).any(|id| {
@@ -260,7 +260,7 @@ impl<'a> LiveInput<'a> {
         // A new state begins with the remaining records. After an earlier cut, it would have missed some.
         let is_readable = move |cut: &Cut| self.new_records(cut).is_ok() && (phase.was_exact() || !is_trimmed(cut));
 
-        let marks = self.marks.between(self.position.lsn, end).split_off(&*self.context.readable_from.lock());
+        let marks = self.sink_marks.between(self.position.lsn, end).split_off(&*self.context.earliest_step_end.lock());
         marks.into_iter().filter_map(|mark| self.cut_at(mark)).filter(is_readable)
     }
 
@@ -508,12 +508,12 @@ impl<'a> LiveInput<'a> {
             let middle = unknown.midpoint(known);
             if is_known(middle) { known = middle } else { unknown = middle }
         }
-        Some(Lsn(known)).filter(|lsn| *lsn >= *self.context.readable_from.lock())
+        Some(Lsn(known)).filter(|lsn| *lsn >= *self.context.earliest_step_end.lock())
     }
 
     /// The cut of the first LSN after the position that a reader waits for, or from which steps can be repeated.
     pub fn next_stop(&self, phase: Phase) -> Option<Cut> {
-        let first = self.position.lsn.next().max(*self.context.readable_from.lock());
+        let first = self.position.lsn.next().max(*self.context.earliest_step_end.lock());
         let stop = self.context.shared.requests.next_awaited_lsn(first).filter(|_| phase.is_exact());
         self.next_stored_cut(phase).or_else(|| self.cut_at(self.first_repeatable_lsn(phase).or(stop)?))
     }
@@ -524,7 +524,7 @@ impl<'a> LiveInput<'a> {
         let shard = &self.context.shard;
         let from = self.position.lsn;
         let last = self.opened_at.min(shard.applied());
-        let can_step = phase.is_exact() && from >= *self.context.readable_from.lock();
+        let can_step = phase.is_exact() && from >= *self.context.earliest_step_end.lock();
         if !self.context.definition.keeps_every_lsn || !can_step || from >= last {
             return None;
         }

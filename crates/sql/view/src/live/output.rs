@@ -96,7 +96,7 @@ impl<'a> LiveOutput<'a> {
         let cache = &context.options.column_cache;
         let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, progress, erased)?;
 
-        let kept = Published {
+        let published = Published {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
@@ -118,12 +118,12 @@ impl<'a> LiveOutput<'a> {
         };
         let mut failures = FailureHistory::open(meta.get(FAILURES).map_err(lost)?, context.definition.skips_errors)?;
         // If the table was written again, a new column can be unfit in rows of any age.
-        if let Some(table) = kept.table.as_ref().filter(|_| is_exact) {
+        if let Some(table) = published.table.as_ref().filter(|_| is_exact) {
             // `Lsn(0)` makes such rows count as unfit at all earlier LSNs.
             failures.note_unfit_rows(table, Lsn(0), lsn);
         }
         *context.shared.status.failures() = failures;
-        *context.shared.kept.write() = Some(kept);
+        *context.shared.kept.write() = Some(published);
         Ok(Self {
             context,
             codec,
@@ -195,22 +195,22 @@ impl<'a> LiveOutput<'a> {
     /// Extends the history of its own failures to `lsn`. Call this before `lsn` is published.
     pub fn note_failures(&self, lsn: Lsn) -> Result<(), RunError> {
         let shared = &self.context.shared;
-        let mut kept = self.write();
-        kept.table.iter().for_each(|table| shared.status.failures().note_unfit_rows(table, lsn, lsn));
-        shared.note_failures(&mut kept.failing, lsn)
+        let mut published = self.write();
+        published.table.iter().for_each(|table| shared.status.failures().note_unfit_rows(table, lsn, lsn));
+        shared.note_failures(&mut published.failing, lsn)
     }
 
     /// Keeps the present rows readable during the large step to `goal`. Call it before the step changes them.
     pub fn freeze(&self, goal: Goal<'_>) -> Result<(), RunError> {
         let context = self.context;
         let has_queries = !context.is_temporary && !context.definition.has_outbox;
-        let kept = self.read();
-        if !has_queries || !kept.is_exact || goal.cut.lsn <= kept.lsn || context.shared.frozen.is_in_step() {
+        let published = self.read();
+        if !has_queries || !published.is_exact || goal.cut.lsn <= published.lsn || context.shared.frozen.is_in_step() {
             return Ok(());
         }
 
-        let frozen = kept.frozen()?;
-        drop(kept);
+        let frozen = published.frozen()?;
+        drop(published);
         context.shared.frozen.begin_step(frozen, context.all_topics(), goal.cut.lsn);
         Ok(())
     }
@@ -239,7 +239,7 @@ impl<'a> LiveOutput<'a> {
         self.has_changed |= !changes.batch.is_empty() || !phase.is_exact();
         // Such a change leaves the window at once, or removes most other changes from it.
         let bytes = changes.batch.rows.get_array_memory_size() + size_of_val(&*changes.batch.weights);
-        if phase == Phase::Between || bytes > self.context.definition.retain.bytes / 2 {
+        if phase == Phase::MidStep || bytes > self.context.definition.retain.bytes / 2 {
             self.context.shared.hold_large_step(after);
             self.freeze(goal)?;
         }
@@ -247,17 +247,17 @@ impl<'a> LiveOutput<'a> {
         let lsn = goal.cut.lsn;
         let batch = changes.batch.clone();
         let change = Arc::new(Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch });
-        let mut kept = self.apply(&changes)?;
+        let mut published = self.apply(&changes)?;
         if !phase.is_exact() {
-            kept.window.end_step(&change);
+            published.window.end_step(&change);
         } else if !change.batch.is_empty() || goal.skips_lsns {
-            kept.window.cache_encoded(lsn, &changes.rows);
-            kept.window.push(change);
+            published.window.cache_encoded(lsn, &changes.rows);
+            published.window.push(change);
         }
 
-        kept.lsn = lsn;
-        kept.is_exact = is_readable;
-        kept.table.iter_mut().for_each(|table| table.publish(position));
+        published.lsn = lsn;
+        published.is_exact = is_readable;
+        published.table.iter_mut().for_each(|table| table.publish(position));
         Ok(())
     }
 
@@ -278,19 +278,19 @@ impl<'a> LiveOutput<'a> {
         self.has_changed = true;
         self.context.shared.hold_large_step(after);
 
-        let mut kept = self.apply(&changes)?;
-        kept.chunks.set_between_parts(true);
+        let mut published = self.apply(&changes)?;
+        published.chunks.set_between_parts(true);
         let lsn = goal.cut.lsn;
         let piece = Change { lsn, time: goal.cut.time, after, skips_lsns: goal.skips_lsns, batch: changes.batch };
         match phase {
             // The step corrects the rows of an LSN that is already published.
             Phase::Exact if lsn <= after => {
                 self.context.shared.frozen.clear();
-                kept.window.restart(lsn);
-                kept.view_history = new_history();
+                published.window.restart(lsn);
+                published.view_history = new_history();
             }
-            Phase::Exact => kept.window.begin_step(piece),
-            Phase::Building | Phase::Between => kept.window.continue_step(lsn, Some(piece)),
+            Phase::Exact => published.window.begin_step(piece),
+            Phase::Building | Phase::MidStep => published.window.continue_step(lsn, Some(piece)),
         }
         Ok(())
     }
@@ -347,8 +347,8 @@ impl<'a> LiveOutput<'a> {
     /// The size of what is not stored yet.
     pub fn dirty_bytes(&self) -> usize {
         let unevictable_bytes = self.unevictable_bytes();
-        let kept = self.read();
-        unevictable_bytes + kept.result.dirty_bytes() + kept.window.dirty_bytes()
+        let published = self.read();
+        unevictable_bytes + published.result.dirty_bytes() + published.window.dirty_bytes()
     }
 
     /// The memory of the rows.
@@ -362,8 +362,10 @@ impl<'a> LiveOutput<'a> {
 
     /// The memory that only a checkpoint frees.
     pub fn unevictable_bytes(&self) -> usize {
-        let kept = self.read();
-        kept.indexes.dirty_bytes + kept.failing.dirty_bytes() + kept.outbox.as_ref().map_or(0, Outbox::dirty_bytes)
+        let published = self.read();
+        published.indexes.dirty_bytes
+            + published.failing.dirty_bytes()
+            + published.outbox.as_ref().map_or(0, Outbox::dirty_bytes)
     }
 
     /// The memory of the changes that the chunks lack.
@@ -393,8 +395,8 @@ impl<'a> LiveOutput<'a> {
 
     /// The number of rows, and their size.
     pub fn size(&self) -> (u64, u64) {
-        let kept = self.read();
-        (kept.result.count(), kept.result.total_bytes())
+        let published = self.read();
+        (published.result.count(), published.result.total_bytes())
     }
 
     /// The caller must commit `batch` and call [`Self::committed`], or drop this value.
@@ -408,35 +410,35 @@ impl<'a> LiveOutput<'a> {
         self.chunks.commit_into(meta, progress, is_last, batch)?;
         self.outbox().map_or(Ok(()), |mut outbox| outbox.commit_into(meta, batch))?;
 
-        let kept = self.read();
-        kept.result.commit_into(batch).map_err(state_failed)?;
-        kept.indexes.commit_into(batch)?;
-        kept.failing.commit_into(batch)?;
-        if let Some(table) = &kept.table {
+        let published = self.read();
+        published.result.commit_into(batch).map_err(state_failed)?;
+        published.indexes.commit_into(batch)?;
+        published.failing.commit_into(batch)?;
+        if let Some(table) = &published.table {
             let mut failures = self.context.shared.status.failures();
             if failures.is_before_erasure(table) {
-                failures.note_unfit_rows(table, kept.lsn, kept.lsn);
+                failures.note_unfit_rows(table, published.lsn, published.lsn);
             }
             drop(failures);
 
             batch.put(meta, IDENTITY, table.identity.encode()).map_err(state_failed)?;
-            Shortened::commit_into(kept.window.shortened, meta, batch)?;
+            Shortened::commit_into(published.window.shortened, meta, batch)?;
         }
-        kept.window.commit_into(&kept.tables, (&self.codec, &kept.held), batch)?;
+        published.window.commit_into(&published.tables, (&self.codec, &published.held), batch)?;
 
-        batch.put(meta, HISTORY, kept.view_history.to_be_bytes()).map_err(state_failed)?;
+        batch.put(meta, HISTORY, published.view_history.to_be_bytes()).map_err(state_failed)?;
         batch.put(meta, FAILURES, self.context.shared.status.failures().encode()).map_err(state_failed)?;
         batch.put(meta, REJECTED, self.context.shared.status.rejected().encode()).map_err(state_failed)
     }
 
     pub fn committed(&mut self) {
         self.has_changed = false;
-        let mut kept = self.write();
-        kept.result.committed();
-        kept.outbox.iter_mut().for_each(Outbox::committed);
-        kept.indexes.committed();
-        kept.window.committed();
-        kept.failing.committed();
+        let mut published = self.write();
+        published.result.committed();
+        published.outbox.iter_mut().for_each(Outbox::committed);
+        published.indexes.committed();
+        published.window.committed();
+        published.failing.committed();
     }
 
     /// Returns the change of the stored rows. If the view has an outbox, that takes all changes instead.
@@ -448,32 +450,32 @@ impl<'a> LiveOutput<'a> {
     }
 
     fn outbox(&self) -> Option<MappedRwLockWriteGuard<'a, Outbox>> {
-        let kept = self.context.definition.has_outbox.then(|| self.write())?;
-        MappedRwLockWriteGuard::try_map(kept, |kept| kept.outbox.as_mut()).ok()
+        let published = self.context.definition.has_outbox.then(|| self.write())?;
+        MappedRwLockWriteGuard::try_map(published, |published| published.outbox.as_mut()).ok()
     }
 
     /// Changes the rows and the indexes, and leaves them unreadable.
     fn apply(&self, changes: &EncodedChanges) -> Result<MappedRwLockWriteGuard<'a, Published>, RunError> {
         let hold = self.context.shared.held_after();
         let mut guard = self.write();
-        let kept = &mut *guard;
-        kept.window.held.hold = hold;
+        let published = &mut *guard;
+        published.window.held.hold = hold;
 
         // If the step fails here, readers must not see a part of it.
-        kept.is_exact = false;
-        kept.chunks.set_between_parts(false);
-        kept.result.apply(&changes.rows, &changes.batch.weights)?;
-        kept.chunks.apply(&changes.rows, &changes.batch.weights);
-        kept.indexes.update((&kept.result, &*self.codec), &changes.batch.rows, &changes.rows, None)?;
+        published.is_exact = false;
+        published.chunks.set_between_parts(false);
+        published.result.apply(&changes.rows, &changes.batch.weights)?;
+        published.chunks.apply(&changes.rows, &changes.batch.weights);
+        published.indexes.update((&published.result, &*self.codec), &changes.batch.rows, &changes.rows, None)?;
         Ok(guard)
     }
 
     fn read(&self) -> MappedRwLockReadGuard<'a, Published> {
-        RwLockReadGuard::map(self.context.shared.kept.read(), |kept| kept.as_ref().expect(IS_OPEN))
+        RwLockReadGuard::map(self.context.shared.kept.read(), |published| published.as_ref().expect(IS_OPEN))
     }
 
     fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
-        RwLockWriteGuard::map(self.context.shared.kept.write(), |kept| kept.as_mut().expect(IS_OPEN))
+        RwLockWriteGuard::map(self.context.shared.kept.write(), |published| published.as_mut().expect(IS_OPEN))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the steps by which a relation catches up with the log. The runner calls `pass` once in each turn, and
+//! Chooses the steps by which a relation catches up with the log. The runner calls `catch_up` once in each turn, and
 //! `advance.rs` executes the steps that it chooses.
 //!
 //! # The problem
@@ -21,7 +21,7 @@
 //!    and its sink does not have too many undelivered rows.
 //! 2. Ask the log for the cuts after the position at which an input topic or a watermark has changed.
 //! 3. If the view has upstreams, add the LSNs at which they have changed, and stop at the last LSN that all of them
-//!    have reached (`limited_pass`).
+//!    have reached (`catch_up_within_limits`).
 //! 4. If these steps are few and fast enough (`pace.rs`), take them one by one. Add a step wherever the clock makes a
 //!    row enter or leave.
 //! 5. Otherwise take one step that skips LSNs. It ends at the first mark, at an LSN for which a reader waits, or else
@@ -35,7 +35,7 @@
 //! its readers can have stored a position at any of those LSNs, and needs to find it again.
 //!
 //! `phase.is_exact()` means that the relation is at the cut of one LSN, and not in its first build or within a large
-//! step. `context.readable_from` is the first LSN at which a step may end. `repeats_steps` means that no LSN may be
+//! step. `context.earliest_step_end` is the first LSN at which a step may end. `repeats_steps` means that no LSN may be
 //! skipped.
 //!
 //! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
@@ -71,10 +71,10 @@ const RESTORE_OR_REPLACE: &str = "The view keeps its state, and continues if the
 
 impl Live<'_> {
     /// Advances to the log's current position. Returns false if there was nothing to do.
-    pub(super) fn pass(&mut self) -> Result<bool, RunError> {
+    pub(super) fn catch_up(&mut self) -> Result<bool, RunError> {
         let has_moved = self.follow_inputs()?;
         // The sink has delivered more rows than one checkpoint could remove from the store, so another one follows.
-        if self.output.forget_delivered(&self.input.marks) {
+        if self.output.forget_delivered(&self.input.sink_marks) {
             return self.checkpoint().map(|()| true);
         }
         let Some(links) = self.context.shared.current_links() else { return Ok(has_moved) };
@@ -98,11 +98,11 @@ impl Live<'_> {
             return Ok(false);
         }
 
-        let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.context.readable_from.lock();
+        let can_step = self.phase.is_exact() && self.input.position().lsn >= *self.context.earliest_step_end.lock();
         // Asking for one cut more than the limit shows whether the limit is exceeded.
         let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
-        let has_marks = self.input.marks.refresh(&self.context.shared);
+        let has_marks = self.input.sink_marks.refresh(&self.context.shared);
         // The log has advanced meanwhile, so the cuts can include an entry that has changed the definitions. The links
         // are therefore checked again after the cuts were read.
         if !has_marks || !self.context.shared.current_links().is_some_and(|current| Arc::ptr_eq(&current, &links)) {
@@ -112,13 +112,13 @@ impl Live<'_> {
         // with erased rows does not wait for its sink.
         let is_erasing = self.context.shared.registration.has_erased_rows();
         let may_wait = self.phase.is_exact() && matches!(links.role, Role::Current { .. }) && !is_erasing;
-        if self.output.waits_for_sink(&self.input.marks, self.input.position().lsn, may_wait) {
+        if self.output.waits_for_sink(&self.input.sink_marks, self.input.position().lsn, may_wait) {
             return Ok(false);
         }
 
-        let cuts = cuts.map(|cuts| if cuts.len() > steps_max { self.with_marks(cuts) } else { cuts });
+        let cuts = cuts.map(|cuts| if cuts.len() > steps_max { self.with_sink_batch_ends(cuts) } else { cuts });
         if !self.input.upstreams().is_empty() || matches!(links.role, Role::Replaced { .. }) {
-            return self.limited_pass(&links, applied, cuts, steps_max);
+            return self.catch_up_within_limits(&links, applied, cuts, steps_max);
         }
 
         match cuts.filter(|cuts| cuts.len() <= steps_max || self.input.repeats_steps()) {
@@ -139,11 +139,11 @@ impl Live<'_> {
             }
             None => {
                 let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.context.shard.cut_of(&topics));
-                let has_marks = self.input.marks.refresh(&self.context.shared);
+                let has_marks = self.input.sink_marks.refresh(&self.context.shared);
                 if !has_marks || !Arc::ptr_eq(&links.definitions, &self.context.shard.definitions()) {
                     return Ok(false);
                 }
-                let cut = self.input.marked_cuts(cut.lsn, self.phase).next().unwrap_or(cut);
+                let cut = self.input.sink_batch_ends(cut.lsn, self.phase).next().unwrap_or(cut);
 
                 // Only its records can change the rows of a table. So its step skips nothing if it covers a single LSN,
                 // or if no partition has changed. A view can also change with the clock, so its step always counts as
@@ -202,9 +202,9 @@ impl Live<'_> {
             return Ok(false);
         }
 
-        let mut readable_from = self.context.readable_from.lock();
-        *readable_from = columns.values_from.max(*readable_from);
-        drop(readable_from);
+        let mut earliest_step_end = self.context.earliest_step_end.lock();
+        *earliest_step_end = columns.values_from.max(*earliest_step_end);
+        drop(earliest_step_end);
         self.input.follow_migrations(columns).map(|()| true)
     }
 
@@ -212,9 +212,9 @@ impl Live<'_> {
     ///
     /// If a view is far behind, the log can have forgotten the watermarks of old entries. The sink stores those of its
     /// marks. Without a step at the mark, a time window that was closed there would close later, in the wrong batch.
-    fn with_marks(&self, mut cuts: Vec<Cut>) -> Vec<Cut> {
+    fn with_sink_batch_ends(&self, mut cuts: Vec<Cut>) -> Vec<Cut> {
         let end = cuts.last().map(|last| last.lsn).unwrap_or_default();
-        cuts.extend(self.input.marked_cuts(end, self.phase));
+        cuts.extend(self.input.sink_batch_ends(end, self.phase));
         cuts.sort_by_key(|cut| cut.lsn);
         cuts.dedup_by_key(|cut| cut.lsn);
         cuts
@@ -225,7 +225,7 @@ impl Live<'_> {
     ///
     /// `cuts` are the cuts of its topics after the position, or `None` if the log no longer knows them. If there are
     /// more than `steps_max`, the list can be incomplete.
-    fn limited_pass(
+    fn catch_up_within_limits(
         &mut self,
         links: &Links,
         applied: Lsn,
@@ -243,8 +243,8 @@ impl Live<'_> {
         // A step may end from `first` to `last`. All upstreams have got as far as `reached`.
         let (own_first, own_last) = self.own_limits(links, applied, &spans);
         let last = spans.iter().map(|span| span.last).fold(own_last.min(applied), Lsn::min);
-        let readable_from = last.min(*self.context.readable_from.lock());
-        let first = spans.iter().map(|span| span.first).fold(own_first.max(readable_from), Lsn::max);
+        let earliest_step_end = last.min(*self.context.earliest_step_end.lock());
+        let first = spans.iter().map(|span| span.first).fold(own_first.max(earliest_step_end), Lsn::max);
         let reached = spans.iter().map(|span| *span.view.lsn.borrow()).fold(last, Lsn::min);
         // An idle upstream advances only on request. If this view asked again after each answer, both would stay busy
         // for as long as any topic is written.
@@ -303,7 +303,7 @@ impl Live<'_> {
         let first = if self.phase.is_exact() { self.input.position().lsn } else { self.input.opened_at() };
         let last = if let Role::Replaced { at, .. } = links.role { before(at) } else { applied };
 
-        let mut marks = self.input.marked_cuts(last, self.phase).map(|cut| cut.lsn);
+        let mut marks = self.input.sink_batch_ends(last, self.phase).map(|cut| cut.lsn);
         let mark = marks.find(|mark| self.input.upstreams().can_stop_at(spans, self.input.position().lsn, *mark));
         mark.map_or((first, last), |mark| (first.min(mark), mark))
     }

@@ -159,7 +159,7 @@ impl<'a> LiveState<'a> {
         let clock_us = &mut self.dataflow.times_mut().clock_us;
         *clock_us = now.0.saturating_mul(1000).max(*clock_us);
         if self.due().is_some_and(|due| due <= now) {
-            self.note(Unstored::Changes);
+            self.note_unstored(Unstored::Changes);
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> LiveState<'a> {
         }
 
         if must_run {
-            self.note(Unstored::Changes);
+            self.note_unstored(Unstored::Changes);
         }
         must_run
     }
@@ -202,7 +202,7 @@ impl<'a> LiveState<'a> {
             .map_or(Ok(()), |cause| Err(RunError::Rebuild(format!("the stored state is damaged: {cause}"))))
     }
 
-    pub fn note(&mut self, unstored: Unstored) {
+    pub fn note_unstored(&mut self, unstored: Unstored) {
         self.unstored = self.unstored.max(unstored);
     }
 

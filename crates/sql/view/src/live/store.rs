@@ -211,21 +211,21 @@ impl<'a> Live<'a> {
         if !self.input.has_lost_unstored_records() {
             return Ok(());
         }
-        self.state.note(Unstored::OnlyCopy);
+        self.state.note_unstored(Unstored::OnlyCopy);
         self.checkpoint_if_due()
     }
 
     /// Stores the state at once if an input topic was compacted since the last checkpoint.
     pub(super) fn checkpoint_if_input_compacted(&mut self) -> Result<(), RunError> {
         if self.input.is_compacted_since_checkpoint() {
-            self.state.note(Unstored::OnlyCopy);
+            self.state.note_unstored(Unstored::OnlyCopy);
         }
         self.checkpoint_if_due()
     }
 
     pub(super) fn is_checkpoint_due(&mut self) -> bool {
         if self.output.take_changed() {
-            self.state.note(Unstored::Changes);
+            self.state.note_unstored(Unstored::Changes);
         }
 
         let options = &self.context.options;

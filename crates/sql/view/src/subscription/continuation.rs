@@ -65,13 +65,14 @@ impl Subscription {
     /// the subscriber reads. Has no effect for a view.
     pub fn continuing(mut self, columns: Vec<usize>, has_effect: ChangeFilter) -> Self {
         // A subscription may begin only within the window, even if the table happens to hold older changes on disk.
-        let is_retained = self.view.kept.read().as_ref().is_none_or(|kept| kept.window.oldest() <= self.at);
+        let is_retained = self.view.kept.read().as_ref().is_none_or(|published| published.window.oldest() <= self.at);
         if !self.view.is_table || !is_retained {
             return self;
         }
 
         let subscribers = self.view.subscribers();
-        let column_history = self.view.kept.read().as_ref().map(|kept| kept.history_of(columns.iter().copied()));
+        let column_history =
+            self.view.kept.read().as_ref().map(|published| published.history_of(columns.iter().copied()));
         let positions = columns.into_iter().map(|column| (column, column)).collect();
         let continuation =
             Continuation { subscribers, has_effect, step: None, positions, column_history, has_moved: false };
@@ -119,13 +120,13 @@ impl Subscription {
     }
 
     /// Fails if a migration has given other values to a column that the subscriber reads.
-    pub(super) fn check_column_history(&mut self, kept: &Published) -> Result<(), SubscriptionError> {
+    pub(super) fn check_column_history(&mut self, published: &Published) -> Result<(), SubscriptionError> {
         let Some(continuation) = &mut self.continuation else { return Ok(()) };
-        let history = kept.history_of(continuation.positions.values().copied());
+        let history = published.history_of(continuation.positions.values().copied());
         if *continuation.column_history.get_or_insert(history) == history {
             Ok(())
         } else {
-            Err(self.fell_behind(kept.lsn))
+            Err(self.fell_behind(published.lsn))
         }
     }
 
@@ -154,16 +155,16 @@ impl Subscription {
     }
 
     /// The next step, if it has left the window and the table still holds it.
-    pub(super) fn next_held_step(&mut self, kept: &Published) -> Option<HeldStep> {
+    pub(super) fn next_held_step(&mut self, published: &Published) -> Option<HeldStep> {
         let begun = self.continuation.as_mut()?.step.take().filter(|step| step.after == self.at);
-        if begun.is_some() || self.at >= kept.window.oldest() {
+        if begun.is_some() || self.at >= published.window.oldest() {
             return begun;
         }
 
-        let mut pieces = kept.window.pieces_after(self.at).ok()?.peekable();
+        let mut pieces = published.window.pieces_after(self.at).ok()?.peekable();
         let lsn = pieces.peek()?.lsn;
         let unread = pieces.take_while(|piece| piece.lsn == lsn).collect();
-        Some(HeldStep { after: self.at, unread, rows: Vec::new(), free_bytes: kept.combined_bytes_max })
+        Some(HeldStep { after: self.at, unread, rows: Vec::new(), free_bytes: published.combined_bytes_max })
     }
 
     /// Discards a step that was partly read with another selection.

@@ -40,13 +40,13 @@ impl TableHandle {
     /// Waits until the table has reached `lsn`, which must be applied. A table that is being built is awaited without a
     /// limit, because reading its topic instead would take as long.
     pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        self.wait(lsn, |shared| shared.readable(shared.current().as_deref(), lsn).map(drop)).await
+        self.wait(lsn, |shared| shared.readable(shared.current_state().as_deref(), lsn).map(drop)).await
     }
 
     /// Like [`Self::reach`], for a caller that only scans or looks up the rows at `lsn`. It does not wait for a later
     /// update that is in progress.
     pub async fn reach_rows(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        self.wait(lsn, |shared| shared.read_at(lsn).map(drop)).await
+        self.wait(lsn, |shared| shared.state_to_read(lsn).map(drop)).await
     }
 
     async fn wait(
@@ -114,8 +114,8 @@ impl TableHandle {
     /// The numbers of the records that are not in the rows, such as invalid ones. The second value counts the rows that
     /// are superseded by a record with the same key in another partition.
     pub fn counts(&self) -> (RecordCounts, u64) {
-        let kept = self.rows.shared.recent();
-        let table = kept.as_ref().and_then(|kept| kept.table.as_ref());
+        let published = self.rows.shared.recent_state();
+        let table = published.as_ref().and_then(|published| published.table.as_ref());
         table.map(|table| (table.counts.clone(), table.superseded)).unwrap_or_default()
     }
 
@@ -123,9 +123,12 @@ impl TableHandle {
     /// the caller must wait with [`Self::reach`]. Blocks.
     pub fn find(&self, keys: &[Bytes]) -> Result<Option<FoundKeys>, SnapshotError> {
         let shared = &self.rows.shared;
-        let kept = shared.kept.read();
-        let kept = kept.as_ref().filter(|kept| !shared.is_stopped() && !kept.awaits_erasure(&shared.shard));
-        let Some(table) = kept.filter(|kept| kept.lsn > Lsn(0)).and_then(|kept| kept.table.as_ref()) else {
+        let published = shared.kept.read();
+        let published =
+            published.as_ref().filter(|published| !shared.is_stopped() && !published.awaits_erasure(&shared.shard));
+        let Some(table) =
+            published.filter(|published| published.lsn > Lsn(0)).and_then(|published| published.table.as_ref())
+        else {
             return Ok(None);
         };
 

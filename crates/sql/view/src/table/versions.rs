@@ -112,14 +112,15 @@ impl TableHandle {
     /// Whether the retained changes give the rows at `lsn`. The table must have reached it.
     pub fn retains(&self, lsn: Lsn) -> bool {
         let shared = &self.rows.shared;
-        let kept = shared.kept.read();
-        self.has_same_rows && shared.readable(kept.as_ref(), lsn).is_ok_and(|kept| kept.window.after(lsn).is_ok())
+        let published = shared.kept.read();
+        self.has_same_rows
+            && shared.readable(published.as_ref(), lsn).is_ok_and(|published| published.window.after(lsn).is_ok())
     }
 
     /// The LSN of the last retained change up to `time`, or 0. `None` if the next step can have such changes too.
     pub fn last_change_until(&self, time: TimestampMs) -> Option<Lsn> {
-        let kept = self.rows.shared.kept.read();
-        let window = &kept.as_ref()?.window;
+        let published = self.rows.shared.kept.read();
+        let window = &published.as_ref()?.window;
 
         let mut last = Lsn(0);
         for change in window.after(window.oldest()).ok()? {
@@ -135,17 +136,20 @@ impl TableHandle {
 impl SharedView {
     /// The rows of a piece from [`Self::retained_up_to`], which has returned `codec`.
     fn retained_in(&self, codec: &Arc<RowCodec>, piece: &Piece, at: Lsn) -> Result<Option<Arc<Change>>, SnapshotError> {
-        let kept = self.kept.read();
-        let kept = kept.as_ref().filter(|kept| Arc::ptr_eq(&kept.codec, codec)).ok_or_else(|| self.refusal(at))?;
-        kept.window.load(piece, &kept.held).map_err(|error| self.unreadable(error))
+        let published = self.kept.read();
+        let published = published
+            .as_ref()
+            .filter(|published| Arc::ptr_eq(&published.codec, codec))
+            .ok_or_else(|| self.refusal(at))?;
+        published.window.load(piece, &published.held).map_err(|error| self.unreadable(error))
     }
 
     fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Piece>), SnapshotError> {
-        let kept = self.kept.read();
-        let kept = self.readable(kept.as_ref(), at)?;
-        let changes = kept.window.after(kept.window.oldest()).map_err(|gap| self.gone(at, gap))?;
+        let published = self.kept.read();
+        let published = self.readable(published.as_ref(), at)?;
+        let changes = published.window.after(published.window.oldest()).map_err(|gap| self.gone(at, gap))?;
         let changes = changes.take_while(|change| change.lsn <= at).cloned().collect();
-        Ok((Arc::clone(&kept.codec), changes))
+        Ok((Arc::clone(&published.codec), changes))
     }
 }
 

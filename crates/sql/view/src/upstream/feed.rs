@@ -87,7 +87,9 @@ impl Feed {
     pub fn snapshot_rows(&self) -> u64 {
         match self.rows {
             FeedRows::Changes(_) => 0,
-            FeedRows::Snapshots { .. } => self.history.view.kept.read().as_ref().map_or(0, |kept| kept.result.count()),
+            FeedRows::Snapshots { .. } => {
+                self.history.view.kept.read().as_ref().map_or(0, |published| published.result.count())
+            }
         }
     }
 }

@@ -83,18 +83,23 @@ impl Upstreams {
     pub fn can_stop_at(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         self.all.iter().zip(spans).all(|(upstream, Span { view, first, .. })| {
             let guard = view.kept.read();
-            let is_readable = guard.as_ref().filter(|kept| kept.is_exact && kept.lsn >= lsn).is_none_or(|kept| {
-                let has_changes =
-                    kept.window.pieces_after(lsn).is_ok() && upstream.changes(view, kept, from, lsn).is_some();
-                has_changes || kept.window.erased_at <= lsn && kept.window.after(lsn).is_ok()
-            });
+            let is_readable =
+                guard.as_ref().filter(|published| published.is_exact && published.lsn >= lsn).is_none_or(|published| {
+                    let has_changes = published.window.pieces_after(lsn).is_ok()
+                        && upstream.changes(view, published, from, lsn).is_some();
+                    has_changes || published.window.erased_at <= lsn && published.window.after(lsn).is_ok()
+                });
             is_readable && lsn >= upstream.cursor.lsn.max(*first)
         })
     }
 
     pub fn are_unchanged(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         let is_known = |span: &Span| {
-            span.view.kept.read().as_ref().is_some_and(|kept| lsn <= kept.lsn && kept.window.pieces_after(lsn).is_ok())
+            span.view
+                .kept
+                .read()
+                .as_ref()
+                .is_some_and(|published| lsn <= published.lsn && published.window.pieces_after(lsn).is_ok())
         };
         spans.iter().all(is_known) && self.changes(spans, from, lsn).is_some_and(|changes| changes.is_empty())
     }
@@ -119,8 +124,8 @@ pub(crate) fn next_readable(spans: &[Span], mut lsn: Lsn) -> Lsn {
 /// The LSNs before and after a step in which an input has skipped `lsn`.
 fn skipping_step(spans: &[Span], lsn: Lsn) -> Option<(Lsn, Lsn)> {
     spans.iter().find_map(|span| {
-        let kept = span.view.kept.read();
-        match kept.as_ref().filter(|kept| kept.is_exact)?.window.pieces_after(lsn).err()? {
+        let published = span.view.kept.read();
+        match published.as_ref().filter(|published| published.is_exact)?.window.pieces_after(lsn).err()? {
             HistoryGap::Skipped { before, after } => Some((before, after)),
             _ => None,
         }

@@ -109,7 +109,7 @@ impl Inner {
             options: ViewOptions { other_members, ..self.options.clone() },
             memory: self.memory.share(),
             wake_ups: Arc::clone(&self.wake_ups),
-            readable_from: Mutex::new(Lsn(0)),
+            earliest_step_end: Mutex::new(Lsn(0)),
             must_compare_inputs: false.into(),
         };
 

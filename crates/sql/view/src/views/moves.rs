@@ -50,13 +50,13 @@ const LAG_PAUSE_FACTOR: u32 = 100;
 /// What one round passes to the next.
 #[derive(Default)]
 struct Moves {
-    handed_over: BTreeMap<DefinitionId, Handover>,
+    handed_over: BTreeMap<DefinitionId, HandedOverTimes>,
     /// Since when each arriving relation is readable.
     readable_since: BTreeMap<DefinitionId, Instant>,
     lag_due: Option<Instant>,
 }
 
-struct Handover {
+struct HandedOverTimes {
     at: Instant,
     scanned_at: Instant,
 }
@@ -79,7 +79,7 @@ pub(super) async fn follow_placement(inner: Weak<Inner>) {
         }
 
         // A member that is behind must not remove a state because of a placement that is no longer valid.
-        let may_remove = moves.handed_over.values().any(Handover::is_over)
+        let may_remove = moves.handed_over.values().any(HandedOverTimes::is_over)
             && matches!(tokio::time::timeout(UNREAD_KEPT, views.shard().catch_up()).await, Ok(Ok(())));
         let round = tokio::task::spawn_blocking(move || {
             moves.advance(&views, may_remove);
@@ -111,7 +111,7 @@ impl Moves {
         self.hand_over(views, &local, &placement, &definitions);
         drop(following);
 
-        let over = self.handed_over.iter().filter(|(_, handover)| may_remove && handover.is_over());
+        let over = self.handed_over.iter().filter(|(_, times)| may_remove && times.is_over());
         let released = BTreeSet::from_iter(over.map(|(id, _)| *id));
         if !released.is_empty() || Placement::of(&definitions, &inner.shard) != *placement {
             inner.follow_moves(&placement, released);
@@ -156,11 +156,11 @@ impl Moves {
             }
 
             shared.registration.set_presence(Presence::HandedOver);
-            let mut handover = earlier.remove(&item.id).unwrap_or(Handover { at: now, scanned_at: now });
+            let mut times = earlier.remove(&item.id).unwrap_or(HandedOverTimes { at: now, scanned_at: now });
             if shared.registration.take_scanned() {
-                handover.scanned_at = now;
+                times.scanned_at = now;
             }
-            self.handed_over.insert(item.id, handover);
+            self.handed_over.insert(item.id, times);
         }
     }
 
@@ -173,7 +173,7 @@ impl Moves {
     }
 }
 
-impl Handover {
+impl HandedOverTimes {
     fn is_over(&self) -> bool {
         self.scanned_at.elapsed() >= UNREAD_KEPT || self.at.elapsed() >= SCANNED_KEPT_MAX
     }
@@ -209,7 +209,7 @@ impl LocalRelation {
             return false;
         };
         waited < SINKS_WAIT_MAX
-            && self.shared.kept.read().as_ref().is_none_or(|kept| kept.window.pieces_after(held).is_err())
+            && self.shared.kept.read().as_ref().is_none_or(|published| published.window.pieces_after(held).is_err())
     }
 
     /// Whether readers lose nothing if this member removes its state.

@@ -59,7 +59,7 @@ impl LiveInput<'_> {
     pub fn watermarks_at(&self, lsn: Lsn) -> impl Iterator<Item = (WatermarkKey, i64)> {
         self.context.compiled.watermarks.iter().filter_map(move |key| {
             let id = watermark_id(key, &self.catalog)?;
-            Some((key.clone(), self.marks.watermark_at(&self.context.shard, id, lsn)?))
+            Some((key.clone(), self.sink_marks.watermark_at(&self.context.shard, id, lsn)?))
         })
     }
 }

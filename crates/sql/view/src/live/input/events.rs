@@ -100,7 +100,7 @@ impl LiveInput<'_> {
 
         let names = decoded.rows.column(STREAM_COLUMN).as_string::<i32>().iter().flatten().collect();
         for (name, visible) in hidden.look_up(topic, cut, names).map_err(relation_failed)? {
-            if visible == VisibleEvents::default() || self.entry(topic, name)?.is_some() {
+            if visible == VisibleEvents::default() || self.contained_versions(topic, name)?.is_some() {
                 continue;
             }
 
@@ -109,7 +109,7 @@ impl LiveInput<'_> {
                 start =
                     self.first_event(topic, name, &visible, start)?.map_or(visible.versions.end, |(first, _)| first);
             }
-            self.set_entry(topic, name, Contained { versions: start..OPEN, ..Contained::ALL })?;
+            self.set_contained_versions(topic, name, Contained { versions: start..OPEN, ..Contained::ALL })?;
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl LiveInput<'_> {
 
             for changed in [name].into_iter().chain(described) {
                 if !entries.contains_key(changed) {
-                    let entry = self.entry(topic, changed)?.or(is_limiting.then_some(Contained::ALL));
+                    let entry = self.contained_versions(topic, changed)?.or(is_limiting.then_some(Contained::ALL));
                     entries.extend(entry.map(|entry| (changed, entry)));
                 }
             }
@@ -140,16 +140,16 @@ impl LiveInput<'_> {
         }
 
         for (name, entry) in entries {
-            self.set_entry(topic, name, Contained { due: NOW, ..entry })?;
+            self.set_contained_versions(topic, name, Contained { due: NOW, ..entry })?;
         }
         Ok(is_taken.into())
     }
 
-    pub fn entry(&self, topic: TopicId, name: &str) -> Result<Option<Contained>, RunError> {
+    pub fn contained_versions(&self, topic: TopicId, name: &str) -> Result<Option<Contained>, RunError> {
         self.contained.as_ref().map_or(Ok(None), |contained| contained.get(topic, name))
     }
 
-    pub fn set_entry(&mut self, topic: TopicId, name: &str, entry: Contained) -> Result<(), RunError> {
+    pub fn set_contained_versions(&mut self, topic: TopicId, name: &str, entry: Contained) -> Result<(), RunError> {
         self.contained.as_mut().map_or(Ok(()), |contained| contained.set(topic, name, entry))
     }
 

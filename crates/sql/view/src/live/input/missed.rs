@@ -36,7 +36,7 @@
 //!
 //! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
 //! how far it has read them (its `position`). `NewRecords` is one read of a partition, from one cut to another.
-//! `context.others()` has the reports of the other members, and `best` picks the state that has missed the least.
+//! `context.others()` has the reports of the other members, and `most_complete` picks the state that has missed the least.
 //! `opened_at` is the last LSN that an earlier process can have read. A new `view_history` tells the readers of the
 //! view that its changes do not continue the ones that they have received. A view `has_outbox` if it belongs to a sink
 //! that appends. `RunError::Incomplete` makes the runner copy the state of the named member, and `RestartBackfill`
@@ -49,7 +49,7 @@ use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
 use super::{LiveInput, NewRecords};
 use crate::change_history::new_history;
 use crate::invalid_and_late_records::{COMPACTED_UNREAD, REMOVED_UNSTORED};
-use crate::other_members::{CHECK_INTERVAL, best};
+use crate::other_members::{CHECK_INTERVAL, most_complete};
 use crate::phase::Phase;
 use crate::removed_input::{Completeness, StoredInput};
 use crate::run_error::{RunError, USE_REMAINING_RECORDS};
@@ -79,7 +79,12 @@ impl LiveInput<'_> {
                 }
                 // Before a crash, readers can have received the changes that these records made.
                 if phase.was_exact() && self.position.lsn < self.opened_at {
-                    self.context.shared.kept.write().iter_mut().for_each(|kept| kept.view_history = new_history());
+                    self.context
+                        .shared
+                        .kept
+                        .write()
+                        .iter_mut()
+                        .for_each(|published| published.view_history = new_history());
                 }
                 self.note_missed(missed)
             }
@@ -104,7 +109,7 @@ impl LiveInput<'_> {
         match error {
             // Retry with a later cut.
             VisibleError::Compacted { .. } => {
-                *self.context.readable_from.lock() = self.context.shard.applied();
+                *self.context.earliest_step_end.lock() = self.context.shard.applied();
                 RunError::Reopen(error.to_string())
             }
             VisibleError::Trimmed { .. } | VisibleError::DeletionsGone { .. } if !phase.was_exact() => {
@@ -136,7 +141,7 @@ impl LiveInput<'_> {
             return Ok(());
         }
 
-        match best(&self.context.others()) {
+        match most_complete(&self.context.others()) {
             Some((missed, node)) if missed < self.missed => Err(RunError::Incomplete(node)),
             _ => Ok(()),
         }
@@ -147,7 +152,7 @@ impl LiveInput<'_> {
     pub fn compare_with_others(&mut self, phase: Phase) -> Result<(), RunError> {
         // A first build adopts the result that clients have already read, even if its own files were more complete.
         if !phase.was_exact()
-            && let Some((_, node)) = best(&self.context.others()).filter(|(missed, _)| *missed != self.missed)
+            && let Some((_, node)) = most_complete(&self.context.others()).filter(|(missed, _)| *missed != self.missed)
         {
             return Err(RunError::Incomplete(node));
         }
@@ -158,7 +163,7 @@ impl LiveInput<'_> {
             if others.iter().all(|(_, view)| view.is_some_and(|view| view.is_stalled || !is_better(&view))) {
                 let is_lost =
                     others.iter().any(|(_, view)| view.is_some_and(|view| view.has_lost_input && is_better(&view)));
-                if is_lost && !phase.was_exact() && best(&others).is_none() {
+                if is_lost && !phase.was_exact() && most_complete(&others).is_none() {
                     return Err(RunError::InputLost(format!(
                         "its input was removed, and no member has a state that contains it. {}",
                         self.context.remedy()
@@ -318,7 +323,7 @@ impl LiveInput<'_> {
             unfit_columns: Vec::new(),
             value: None,
         };
-        if let Some(table) = self.context.shared.kept.write().as_mut().and_then(|kept| kept.table.as_mut()) {
+        if let Some(table) = self.context.shared.kept.write().as_mut().and_then(|published| published.table.as_mut()) {
             table.note_lost(&lost);
         }
         self.context.reject(|| name, &[lost]);

@@ -32,8 +32,8 @@ use crate::table::ErasedRows;
 impl LiveOutput<'_> {
     /// For a table that has yet to apply an erasure: its records, and the last erasure that they reflect.
     pub fn awaited_erasures(&self) -> Option<(Arc<Mutex<LastRecords>>, Lsn)> {
-        let kept = self.read();
-        let table = kept.table.as_ref().filter(|table| table.identity.awaits_erasure(&self.context.shard))?;
+        let published = self.read();
+        let table = published.table.as_ref().filter(|table| table.identity.awaits_erasure(&self.context.shard))?;
         Some((Arc::clone(&table.records), table.identity.erased))
     }
 
@@ -49,23 +49,23 @@ impl LiveOutput<'_> {
         let changes = self.codec.combine(vec![change]).map_err(cannot_encode)?;
         let was_exact = self.read().is_exact;
         let mut guard = self.apply(&changes)?;
-        let kept = &mut *guard;
+        let published = &mut *guard;
 
         // A record with another key can have the same primary key. Without its changes, its row would seem to have always
         // existed, so the history cannot be kept.
         for key in &storage_keys {
-            if !kept.result.get(key).map_err(state_failed)?.is_empty() {
+            if !published.result.get(key).map_err(state_failed)?.is_empty() {
                 return Err(RunError::Rewrite);
             }
         }
-        kept.window.erase(lsn, storage_keys);
+        published.window.erase(lsn, storage_keys);
 
-        let table = kept.table.as_mut().expect("only a table applies erasures");
+        let table = published.table.as_mut().expect("only a table applies erasures");
         table.identity.erased = lsn;
         table.identity.history = new_history();
         table.earlier_codecs.push((lsn, Arc::downgrade(&self.codec)));
         table.publish_counts();
-        shared.status.failures().note_unfit_rows(table, kept.lsn, kept.lsn);
+        shared.status.failures().note_unfit_rows(table, published.lsn, published.lsn);
 
         // These quote values but have no keys. Only a record that the table still has is certainly not erased.
         let records = table.records.lock();
@@ -73,10 +73,10 @@ impl LiveOutput<'_> {
         drop(records);
 
         self.codec = Arc::new(RowCodec::clone(&self.codec));
-        self.chunks = self.chunks.after_erasure(&self.codec, lsn, kept.result.count());
-        kept.codec = Arc::clone(&self.codec);
-        kept.chunks = Arc::clone(&self.chunks);
-        kept.is_exact = was_exact;
+        self.chunks = self.chunks.after_erasure(&self.codec, lsn, published.result.count());
+        published.codec = Arc::clone(&self.codec);
+        published.chunks = Arc::clone(&self.chunks);
+        published.is_exact = was_exact;
         drop(guard);
 
         // This wakes the readers that wait for the table, although its LSN is the same.
@@ -87,8 +87,8 @@ impl LiveOutput<'_> {
     /// Forgets the record keys of the deleted rows that have left the recent changes, because no erasure needs to find
     /// those rows any more. Call it before a checkpoint.
     pub fn forget_former_keys(&self) {
-        let kept = self.read();
-        kept.table.iter().for_each(|table| table.records.lock().forget_former_keys(kept.window.oldest()));
+        let published = self.read();
+        published.table.iter().for_each(|table| table.records.lock().forget_former_keys(published.window.oldest()));
     }
 
     /// Whether the files can have data that an applied erasure has hidden.
@@ -98,21 +98,21 @@ impl LiveOutput<'_> {
 
     /// The last erasure, if its data can now be removed from the files. The table must have read all records before it.
     pub fn uncleaned_erasure(&self) -> Option<Lsn> {
-        let kept = self.read();
-        let identity = &kept.table.as_ref()?.identity;
-        let is_reached = || kept.is_exact && identity.erased <= kept.lsn.min(self.context.shard.applied());
+        let published = self.read();
+        let identity = &published.table.as_ref()?.identity;
+        let is_reached = || published.is_exact && identity.erased <= published.lsn.min(self.context.shard.applied());
         (identity.cleaned < identity.erased && is_reached()).then_some(identity.erased)
     }
 
     /// Removes erased rows from some stored changes after the LSN `after`. Returns how far it has come, or `None` at the end.
     pub fn clean_history(&self, after: Lsn) -> Result<Option<Lsn>, RunError> {
         let mut batch = TablesBatch::default();
-        let kept = self.read();
-        let reached = kept.window.clean_part(after, &kept.tables, &mut batch)?;
+        let published = self.read();
+        let reached = published.window.clean_part(after, &published.tables, &mut batch)?;
         if !batch.is_empty() {
-            kept.tables.commit(batch, false).map_err(state_failed)?;
+            published.tables.commit(batch, false).map_err(state_failed)?;
         }
-        drop(kept);
+        drop(published);
 
         if reached.is_none() {
             self.write().window.forget_erased_keys();
@@ -123,14 +123,15 @@ impl LiveOutput<'_> {
     /// Whether a dropped index or column is still being removed. Until then, the store can have erased rows that no read
     /// returns: in the entries of that index, or in an update of only that column.
     pub fn has_dropped_data(&self) -> bool {
-        let kept = self.read();
-        kept.indexes.has_dropped() || kept.table.as_ref().is_some_and(|table| table.identity.dropped_values.is_some())
+        let published = self.read();
+        published.indexes.has_dropped()
+            || published.table.as_ref().is_some_and(|table| table.identity.dropped_values.is_some())
     }
 
     /// Whether a scan that has begun before the erasure `erased` can still be running.
     pub fn has_scans_from_before(&self, erased: Lsn) -> bool {
-        let kept = self.read();
-        let mut codecs = kept.table.iter().flat_map(|table| &table.earlier_codecs);
+        let published = self.read();
+        let mut codecs = published.table.iter().flat_map(|table| &table.earlier_codecs);
         codecs.any(|(erasure, codec)| *erasure <= erased && codec.strong_count() > 0)
     }
 

@@ -136,12 +136,12 @@ impl StoredMatches {
 pub(super) fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
     let began = Instant::now();
     while !table.is_stopped() {
-        let kept = table.kept.read();
-        let current = kept.as_ref().filter(|kept| !kept.awaits_erasure(&table.shard));
-        if let Some(stored) = current.and_then(|kept| kept.table.as_ref()) {
+        let published = table.kept.read();
+        let current = published.as_ref().filter(|published| !published.awaits_erasure(&table.shard));
+        if let Some(stored) = current.and_then(|published| published.table.as_ref()) {
             return Ok(Some(Arc::clone(&stored.records)));
         }
-        drop(kept);
+        drop(published);
 
         if began.elapsed() > OPENING_MAX {
             return Err(unreadable(table, "it is being written again"));
