@@ -1,23 +1,20 @@
-//! Keeps the last complete state of a table or view readable during a large step, so that queries need not wait for the
-//! bulk work of a source.
+//! Keeps a table or view readable while it applies a very large change.
 //!
-//! Suppose that a transaction at LSN 101 updates a million rows. The table applies it in parts, so for many seconds its rows
-//! are those of no LSN, and their lock is often taken. Before the first part, the runner therefore *freezes* the state at
-//! LSN 100. This copies what is not stored yet, and takes a snapshot of the store for everything else.
+//! Suppose that a transaction at LSN 101 updates a million rows. The table applies this *step* in parts, so for many
+//! seconds its rows are those of no LSN, and their lock is often taken. Queries would have to wait. Before the first
+//! part, the table therefore *freezes* its state at LSN 100: it copies what is only in memory, and takes a snapshot of
+//! its store for everything else.
 //!
-//! The views of the table begin their own step only when the table has finished. A query that joins the table with such a
-//! view still needs LSN 100 then, so a frozen state can outlive its step.
+//! `FrozenStates` has these read-only copies, and `live/output.rs` adds them. The methods of `SharedView`, which is
+//! what a running relation shares with its readers, choose between them and the current state in the lock `kept`. In
+//! the example, `state_to_read` gives a query at LSN 100 the frozen copy.
 //!
-//! Invariant: a frozen state is not read after an erasure of its input. Its lock is never taken before that of the result.
+//! The views of the table begin their own step only when the table has finished. A query that joins the table with such
+//! a view still needs LSN 100 then. So a frozen state can outlive its step, until `trim_frozen` finds that the views
+//! have stored that step and that no query reads the copy.
 //!
-//! `Published` is one readable state: the rows, and a `window` of recent changes by which a read reaches earlier LSNs.
-//! `SharedView::kept` has the current one. `held_after` is the LSN up to which all dependent views and sinks have
-//! stored the changes of the relation.
-//!
-//! This file extends `SharedView` (`shared.rs`), which the *runner*, the job that maintains the relation, shares with
-//! all readers, and `ViewHandle`, which wraps it. A *step* takes the relation from one LSN to a later one. A state
-//! `is_exact` if its rows are those of one LSN. `readable` checks that, and that the state has reached the wanted LSN
-//! and has applied all erasures. `refusal` is the error that explains why an LSN cannot be read.
+//! Invariant: a frozen state is not read after an erasure of its input. Its lock is never taken before that of the
+//! result.
 
 mod earlier_run;
 mod migrated_table;

@@ -1,22 +1,17 @@
-//! `ViewHandle`, through which sessions, sinks and system tables read one materialized view or stored table.
+//! `ViewHandle`, through which sessions, sinks and system tables read one materialized view or table with a key.
 //!
-//! A typical reader chooses an LSN, waits until the relation has reached it (`wait`), and then scans the rows or looks
-//! up a key at exactly that LSN. The handle also reports the size, lag and state of the relation. It only reads what
-//! the runner of the relation has published in `SharedView`. Further methods are in the files of their subjects, such
-//! as `subscription.rs` and `index/range.rs`. Terms in the code:
+//! A background job maintains each such relation, so it can be behind the log, still be in its first build, or have
+//! been stopped by an error. A reader needs the rows of exactly one LSN, or else an error that says why it cannot have
+//! them.
 //!
-//! - `shared.kept` is the published state, and `recent()` returns it without waiting for a large step.
-//! - `version_at` returns the view that had this name at an LSN, which differs if the view was replaced since.
-//! - A *failing row* is one for which the query raises an error. `needed` says which rows and columns this reader
-//!   needs, so that a read fails only if they are affected.
-//! - A *rejected* record was omitted, for example because it could not be decoded.
-//! - An *outbox* has the rows that a sink which appends has not delivered yet.
+//! For example, a client has written at LSN 120, and then queries the view `totals`, which is at LSN 110. The session
+//! calls `wait` for LSN 120, which wakes the job. `scan` or `lookup` then returns the rows as of LSN 120, even if the
+//! view has advanced further meanwhile. The read fails if the view could not compute rows that this reader needs
+//! (`needed`), for example because of a division by zero.
 //!
-//! `SharedView` is in `shared.rs`, and the *runner* is the job that maintains the relation. A *step* takes the relation
-//! from one LSN to a later one, and a large step is applied in parts. A relation is *stalled* if an error has stopped
-//! it. Its *upstreams* are the tables and views that it reads. An idle relation does not follow every LSN, so `request`
-//! asks it to advance. `refusal` is the error that explains why an LSN cannot be read. `frozen.is_in_step()` means that
-//! queries can read a copy of the earlier rows meanwhile.
+//! The other methods report the state, size and lag of the relation for monitoring and for planning. All read the
+//! `SharedView`, in which the job publishes its rows (the lock `kept`) and its `status`. Methods for further subjects
+//! are in their own files, such as `subscription.rs` and `index/range.rs`.
 
 use std::ops::Deref;
 use std::sync::Arc;

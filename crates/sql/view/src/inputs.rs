@@ -1,15 +1,16 @@
-//! Describes what a table or view reads, and how far it has read it.
+//! Reports which topics a table or view depends on, and how far it has read each of them.
 //!
-//! A view can read topics directly, or through tables and other views. These methods follow that chain. Monitoring uses
-//! the result to show the lag of a view, and to warn before retention removes its input. A topic that receives the rows
-//! of a view records their origin from it, so that an erasure can find them.
+//! Monitoring needs this to show the lag of a view, and to warn before retention removes records that it has not read.
+//! The view's own position is not enough, because it can read topics indirectly, through tables and other views (its
+//! *upstreams*).
 //!
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
-//! the thread that maintains the relation shares with all readers. Its *upstreams* are the tables and views whose rows
-//! it reads. In `status.details()`, `topics` has the topics that it reads itself, and `ends` has the next offset of
-//! each partition. `names` also has the topics of its tables. A *table* here is a table with a key, which stores its
-//! rows. A relation is *stalled* if an error has stopped it, and a row is *failing* if the query raises an error for
-//! it.
+//! For example, `report` reads the view `totals`, which has read a partition of the topic `orders` up to offset 500.
+//! `inputs` for `report` then lists the view `totals`, and the offset 500 for that partition. If several relations in
+//! the chain read a partition, the lowest offset counts. `derived_from` follows the same chain for a topic that
+//! receives the rows of the view, so that an erasure in `orders` can find those copies.
+//!
+//! These are methods of `ViewHandle`, a reader's handle to one relation. They take the offsets from the `status` that
+//! each running relation publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

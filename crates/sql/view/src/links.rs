@@ -1,15 +1,14 @@
-//! The *links* of a running table or view: the facts about it that other definitions can change while it runs. These
-//! are the relations that it reads (its *upstreams*), its sinks, its indexes, and its role in a replacement.
-//! `views/follow.rs` gives it new links after each change of the definitions.
+//! Connects a running table or view to the things around it that can change without restarting it. These *links* are
+//! the relations that it reads (its *upstreams*), its sinks, its indexes, and its role in a replacement.
 //!
-//! Suppose that an input is replaced at LSN 100. Its reader must use the old input up to LSN 99, and the new one
-//! afterwards. A relation therefore does not advance while its links are older than the definitions, and so learns of
-//! each switch before it reaches that LSN. If a change does not affect a relation, its links are renewed before any
-//! planning, so that it hardly waits.
+//! Suppose that `report` reads `totals`, and that `CREATE OR REPLACE` switches `totals` to a new view at LSN 100.
+//! `report` must use the old view up to LSN 99, and the new one afterwards, so it has to learn of the switch before it
+//! passes LSN 100. `Links` therefore records the version of the catalog from which it was made. Once the catalog
+//! changes, `current_links` returns `None`, and the relation does not advance until `views/follow.rs` has called
+//! `set_links`. Relations that the change does not affect get their new links first, so they hardly wait.
 //!
-//! This file extends `SharedView` (`shared.rs`), which is what a running relation shares with its readers. Its
-//! `registration` stores the links. `hold` is the LSN up to which it has stored the changes of its inputs, and
-//! `holders` has the holds of its own readers. A relation keeps its changes after the earliest of those.
+//! Readers use the links too. For a query of `totals` at LSN 99, `version_at` returns the old view. The methods belong
+//! to `SharedView`, which is what one running relation shares with other threads.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

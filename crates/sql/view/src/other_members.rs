@@ -1,21 +1,18 @@
-//! Copies the state of a table or view from another member of the cluster.
+//! Copies the stored state of a table or view from another member of the cluster.
 //!
 //! Each member computes its relations itself. That gives equal results only while all have the same input, but
-//! retention can remove records before a slow or new member has read them. So a result depends on its position, and on
-//! the offsets that it has *missed*. Each member reports their number and checksum. A relation that has missed any is
-//! not published before it has compared them with the other members, and it copies the state of one that has missed
-//! fewer.
+//! retention can remove records before a slow or new member has read them. Each member therefore reports to the others
+//! how many offsets each relation has *missed*.
 //!
-//! A member also copies a relation that was newly placed on it, or whose input would take long to read. The copy is
-//! written to a staging directory, and replaces the old state only when it is complete.
+//! For example, a view on member 3 has read up to offset 500 when that member goes down, and retention then removes the
+//! offsets below 800. After the restart, the job of the view calls `recover_from_others`. It waits until a member
+//! reports a readable copy with the same plan, and takes the one that has missed the least. While all others are
+//! stalled too, queries of the view fail. `copy_arriving` also copies a relation that was newly placed on this member,
+//! or whose input would take long to read.
 //!
-//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
-//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
-//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `origin.topics`
-//! are the topics from which the state is computed. `withdraw_and_pause(state, pause)` reports that state, sleeps, and returns true
-//! if the relation is asked to stop. A `ViewReport` is what a member tells the others about its copy: `is_live` means
-//! readable, and the `fingerprint` is a hash of the plan. Only *voters* vote in Raft; a *serving* member only answers
-//! queries, and a *standby* is in a second region.
+//! The copy is written to a staging directory, and replaces the old state only when it is complete. The methods belong
+//! to `RunContext`, because that has the directory (`dir`) and the client of the log (`shard`) even while the state is
+//! closed.
 
 use std::fs;
 use std::path::Path;

@@ -1,19 +1,16 @@
 //! Decides what happens to the stored state of a table or view that cannot be used, for example after damage or an
-//! upgrade. The runner calls this after `RunError::Rebuild`.
+//! upgrade. The job that maintains the relation calls `rebuild_without_loss` after `RunError::Rebuild`.
 //!
-//! State is discarded only if the log can produce it again. Otherwise it is the only copy of what the removed records
-//! contributed: it stays on disk, and the view stalls unless another member has it.
+//! Building the state again from the log is correct only if the log still has all its input. For example, a view has
+//! counted 1,000 orders, and retention has since removed the first 300. A new build would silently replace 1,000 by
+//! 700. So the state stays on disk, and the view copies that of another member, or else *stalls*: its queries fail with
+//! the reason. If nothing was removed, the state is deleted and built again.
 //!
-//! Only the first build of a view may find records missing that existed when the view was created. A later build would
-//! replace a result that clients have read by one from less input, so it stalls instead.
+//! The first build of a view is an exception, because no client has read a result yet. A marker file in the directory
+//! says that it is still running.
 //!
-//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
-//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
-//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `origin` has
-//! the topics from which the state is computed, and the LSN at which it was created. A relation that *stalls* stops
-//! advancing, and its queries fail with the reason. `recover_from_others` copies the state from another member, and
-//! stalls for as long as none has it. `keep_earlier_result` lets queries read the previous result during the new build,
-//! where that is safe.
+//! The methods belong to `RunContext`, which exists even while the state is closed. Its `dir` is the directory of the
+//! state, and `origin` names the input topics. Setting `shared.kept` to `None` withdraws the rows from readers.
 
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;

@@ -21,11 +21,8 @@
 //! For example, if the disk fails during a checkpoint, the error is `Blocked`. The view reports that it is stalled,
 //! tries again every ten seconds, and resumes by itself when the disk works.
 //!
-//! `RunContext` has what outlives each `Live`, such as the plan and the directory. Its `shared` is what readers see,
-//! and `shared.kept` has the published rows. `withdraw_and_pause(state, pause)` withdraws those rows, reports the state, sleeps, and
-//! returns true if a stop was requested. Setting `earliest_step_end` to the applied LSN makes the next step skip to there.
-//! `interest` says which topics and periodic *ticks* wake the job. A *temporary* view belongs to one subscription, and
-//! *upstreams* are the tables and views that a view reads.
+//! The `RunContext` has what outlives each `Live`, such as the plan and the directory. To skip to the latest LSN, the
+//! runner sets its `earliest_step_end`, which makes the next update cover all writes up to there.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;

@@ -1,21 +1,16 @@
-//! Reads the rows of a table or view at one LSN, either all of them or those of some keys.
+//! Reads the rows of a table or view at one LSN, either all of them (`snapshot`) or those of some keys (`lookup`).
 //!
-//! A relation stores only its latest rows, and a *window* of its recent changes. A read at an earlier LSN first adds up
-//! the changes after that LSN for each row. It subtracts them from the latest rows, and finally adds the rows that were
-//! deleted since. For example, if the latest rows are `a, c` and the later changes are `-b, +c`, the result is `a, b`.
+//! A relation stores only its latest rows, and a `window` of its recent changes. But a query needs all its relations at
+//! the same LSN, and some have advanced further. So a read first adds up the changes after its LSN for each row
+//! (`weights_after`). It subtracts them from the latest rows, and finally adds the rows that were deleted since. For
+//! example, if the latest rows are `a, c` and the later changes are `-b, +c`, the result is `a, b`.
 //!
-//! A `Snapshot` copies what is in memory, and takes a snapshot of the store for the rest. It therefore needs the lock
-//! of the relation only while it is created.
+//! A `Snapshot` copies the rows that are in memory, and takes a snapshot of the key-value store for the rest. It
+//! therefore needs the lock of the relation only while it is created. In both places, a row is under its *storage key*,
+//! which is its encoded key, or the whole row if the relation has no key.
 //!
-//! `kept` is the state that the relation has published. A row is stored under its *storage key*, which is its encoded
-//! key, or the whole row if the relation has no key.
-//!
-//! `SharedView` (`shared.rs`) is what the job of one table or view shares with its readers. Its `kept` is `None` while
-//! the relation is not open. `read_at` returns that state, or a frozen copy of an earlier one, so that a query does not
-//! wait for a large step. `recent` does the same for any LSN. A `Piece` is one change in the window, whose rows can be
-//! on disk. The relation gets a new `codec` each time that it opens its store, so the codec identifies that *opening*.
-//! `refusal`, `gone` and `unreadable` only build errors: the relation is not readable now, it no longer has an LSN, or
-//! a read has failed.
+//! The methods belong to `SharedView`, in whose lock `kept` the job of a relation publishes its rows. Queries reach
+//! them through `ViewHandle`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,20 +1,15 @@
-//! Hides the rows of erased keys in the recent changes of a table, until those changes are written again. A table keeps
-//! these changes (its `Window`) for queries of earlier LSNs, so they can still have a row that an erasure has removed.
+//! Hides the rows of erased keys in the recent changes of a table, until those changes are written again.
 //!
-//! The history can be large, and queries must not wait while all of it is searched. So an erasure only lists its keys,
-//! and each change loses their rows when it is read from the store.
+//! A table keeps its recent changes (a `Window`) for queries of earlier LSNs. When an erasure removes the data of a
+//! person, these changes still have that person's rows. They can be large, and queries must not wait while all of them
+//! are searched.
+//!
+//! For example, customer 7 was inserted at LSN 100, and is erased at LSN 200. `Window::erase` only lists the encoded
+//! key of that row in `ErasedKeys`, and drops all changes from memory. Whenever the change at LSN 100 is loaded from
+//! disk, `remove_from` filters the row out. Later, `clean_part` writes the stored changes again without it, some at a
+//! time, and the list is emptied. `live/output/erasure.rs` calls both methods of the window.
 //!
 //! Invariant: a change that can have an erased row is not in memory.
-//!
-//! A *storage key* is the bytes under which the table stores a row, usually its encoded primary key. A *step* is the
-//! work that takes the table from one LSN to a later one, and gives one change. *Held* changes are older ones that a
-//! view or a sink has not processed yet.
-//!
-//! This file extends `Window` (`change_history.rs`). Its field `changes` lists the recent changes as `Piece` values,
-//! oldest first, whose rows can be in memory or only on disk. `store` reads those on disk, and `evict` frees the rows
-//! of all that are stored. Readers of changes cannot continue from an LSN before `erased_at`. If a change `skips_lsns`,
-//! its step has combined several writes, and the LSNs between `after` and `lsn` cannot be read. The LSN `UNFINISHED`
-//! marks a step that has not ended.
 
 use std::collections::BTreeMap;
 

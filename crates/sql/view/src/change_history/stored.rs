@@ -1,15 +1,14 @@
-//! Writes the recent changes of a table or view (its `Window`) to its checkpoint, and reads them again.
+//! Writes the recent changes of a table or view to disk, and reads them again after a restart.
 //!
-//! Each change is one entry under its LSN: a fixed head, and then each row with its weight. Opening a window decodes
-//! only the heads. The rows are loaded when a reader needs them, so a long history needs little memory.
-//! `docs/formats/views.md` describes the format.
+//! A table or view stores only its latest rows. For queries of earlier LSNs and for subscriptions, it also keeps a list
+//! of its recent changes, the `Window`. That list must survive a restart, and can be too large for memory.
 //!
-//! This file extends `Window` (`change_history.rs`). Its field `changes` lists the recent changes as `Piece` values,
-//! oldest first, whose rows can be in memory or only on disk. A change is the result of one *step*, which takes the
-//! relation from the LSN `after` to `lsn`. If it `skips_lsns`, it has combined several writes. A weight is positive for
-//! an added row, and negative for a removed one. The window covers all LSNs from `oldest` on, and `shortened` says why
-//! it last lost changes early. `erased` has the keys whose rows an erasure has removed, and which are filtered out
-//! whenever a change is loaded.
+//! For example, a write at LSN 105 changes `(7, 'new')` to `(7, 'paid')`. The next checkpoint calls `commit_into`,
+//! which stores one entry under the key 105. It has a fixed head with the LSNs and the time, then the old row with the
+//! weight -1, and the new row with the weight +1. After a restart, `open` decodes only the heads, into one `Piece`
+//! each. `WindowStore::load` decodes the rows when a reader needs them, and omits those that were erased since.
+//!
+//! `live/output.rs` opens and commits the window. `docs/formats/views.md` describes the format.
 
 use std::sync::Arc;
 

@@ -1,30 +1,24 @@
-//! Scans all rows of a table or view at one LSN, for queries, for new views and for the load of a sink.
+//! Scans all rows of a table or view at one LSN, for queries, for new views and for a sink that sends all rows.
 //!
-//! The keys of a relation are divided into ranges. If a range has columnar files (*chunks*) in the column cache, its
-//! rows come from those and from the *log* of its newer changes. Otherwise they come from the relation's key-value
-//! store. In both cases, the changes after the wanted LSN are undone. Each range becomes a *part*, and threads can read
-//! the parts independently.
+//! A scan should use several threads, and read columnar files (*chunks*) from the column cache where they exist. But
+//! chunks are older than the wanted LSN, and the key-value store of the relation can be newer. The relation must also
+//! be able to advance during a long scan.
 //!
-//! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or a
-//! snapshot of the store. The relation can therefore advance during the scan. Only a part whose chunks turn out to be
-//! unreadable falls back to the store, and then needs the relation's recent changes again.
+//! The keys of a relation are divided into ranges, and each range becomes a *part* that one thread reads. For example,
+//! a query reads at LSN 100, and the relation is at LSN 105:
 //!
-//! The *base* chunk of a range has all its rows at one moment, and the *patch* has later changes. The *storage key* of
-//! a row is its encoded key. In the code, `later` has the changes after the wanted LSN, as rows with weights.
+//! - The first range has chunks. Its rows are those of the *base* chunk, corrected by the *patch* chunk with newer
+//!   changes, and by the *log* in memory with the newest ones.
+//! - The second range has none, so its rows come from a snapshot of the store.
+//! - Both parts then undo the changes from LSN 101 to 105, which the code calls `later`.
 //!
-//! This file extends two types. `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the
-//! `SharedView` (`shared.rs`), which the thread that maintains the relation shares with all readers. The scan uses
-//! these of their methods:
+//! `scan_parts` serves queries, `scan_from` serves readers that must be able to continue at a cursor, and
+//! `scan_columns` reads some columns in one thread. They are methods of the reader's `ViewHandle`, or of the
+//! `SharedView` behind it, which has the published rows of one running relation.
 //!
-//! - `version_at` returns the relation that had the name at an LSN, which differs if a view was replaced since.
-//! - `read_at` takes the read lock of the relation, and returns the state from which an LSN can be read. The code calls
-//!   that state `kept`. It has the rows (`result`), the ranges (`chunks`) and the encoding of rows (`codec`). While a
-//!   large change is being applied, it is a read-only copy of the earlier state, which has no chunks.
-//! - `recent` does the same without an LSN, for estimates.
-//! - `kept.read()` takes the lock of the current state, and waits for it. `readable` takes no lock, and only checks
-//!   that this state is complete and has reached an LSN.
-//! - `needed.check` fails if the reader needs a row that the view could not compute, or a value that does not fit its
-//!   column.
+//! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or its
+//! snapshot. Only a part whose chunks turn out to be unreadable falls back to the store, and then needs the relation's
+//! recent changes again.
 
 use std::sync::Arc;
 

@@ -1,20 +1,18 @@
-//! Decides whether a table or view can use the column cache, and when to ask the cache's thread to write its columnar
-//! files (*chunks*).
+//! Decides when to ask the column cache to write columnar files (*chunks*) for a table or view.
 //!
-//! Writing chunks is expensive, so it is requested only in three cases: a query has scanned rows that would benefit,
-//! many rows were loaded into a table, or the changes that the chunks lack (their *logs*) use too much memory.
-//! `work.rs` does the writing.
+//! Chunks make scans fast, but writing them is expensive, and many relations are never scanned. A chunk cannot be
+//! modified either, so the later changes of its rows collect in a *log* in memory. Work is therefore requested only for
+//! a reason:
 //!
-//! A `ChunkSet` is the group of files that the cache has for one relation. `ranges` divides the keys of the relation
-//! into ranges, each with its own chunks and log. A range that gives up (*forgets*) its chunks needs no log, and is
-//! read from the store of the relation again.
+//! - `note_scan`: a query scans the relation, and new chunks would make the next scan faster.
+//! - `notice_load`: a table has gained many rows, as when a source first copies it.
+//! - `maintain`: the logs are large, or the cache has files that are no longer used.
 //!
-//! This file extends `RelationChunks` (`chunks.rs`), which has these ranges for one open relation. Its flag
-//! `has_unused_chunks` says that the cache can have files which no range uses, and which the next work must delete.
-//! `erased` is the last erasure that the rows of a table reflect, and is `None` for a view. `SharedView` (`shared.rs`)
-//! is what a running table or view shares with its readers. Its `links()` have the id of its definition, and in
-//! `origin` the LSN at which its state was created. The latter is the version of the set, so a new state never uses the
-//! files of an earlier one.
+//! For example, a view with a million rows gets no chunks while it is only updated. Its first full scan reads the
+//! key-value store, and requests chunks. The thread of the cache then writes them (`work.rs`) for the next scan.
+//!
+//! The methods belong to `RelationChunks`, which divides the keys of one relation into `ranges`, each with its own
+//! chunks and log. Scans call the first method, and the job that maintains the relation calls the other two.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

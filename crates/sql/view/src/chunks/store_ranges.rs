@@ -1,12 +1,12 @@
-//! Reads ranges of keys from the key-value store of a table or view. A scan uses this for the ranges that have no files
-//! in the column cache, and the cache uses it to write those files.
+//! Reads ranges of keys from the key-value store of a table or view. A scan (`scan.rs`) uses this for the ranges that
+//! have no files in the column cache, and `work.rs` uses it to write those files.
 //!
-//! The store has only the rows of the last checkpoint, so the rows that have changed since are merged in from memory.
-//! This file also divides a large range, so that several threads can read it.
+//! The store has the rows of the last checkpoint under their encoded keys, and newer rows are only in memory. For
+//! example, the store has the keys 1, 2 and 3, and since then 2 was updated and 4 inserted. `open_ranges` returns 1 and
+//! 3 from the store, and 2 and 4 from memory, in the order of the keys. If the scan is for an LSN before that
+//! insertion, `weights_after_by_range` reports +1 for row 4, and the scan subtracts it.
 //!
-//! `Published` is the state of the relation that readers see, and `SharedView` (`shared.rs`) owns it. Its `result` has
-//! the rows under their *storage keys*, which are their encoded keys. Its `window` lists the recent changes, and
-//! `retained` loads the rows of one of them. `gone` is the error for an LSN that the window does not cover.
+//! `keys_between` divides a large range, so that several threads can read it.
 
 use std::cmp::Ordering;
 

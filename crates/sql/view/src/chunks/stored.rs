@@ -1,13 +1,16 @@
-//! Stores in the checkpoint of a table or view which files of the column cache (*chunks*) have which range of its keys,
-//! together with the changes that those files lack (their *logs*). The cache can therefore be used again after a
-//! restart. `docs/formats/views.md` describes the format.
+//! Lets a table or view use its files in the column cache again after a restart.
 //!
-//! The ranges are written in the same batch as the rows, so they describe these rows after any crash, restore or copy.
-//! A chunk that they do not name is deleted, and a range whose chunk is missing is read from the store.
+//! The cache has columnar copies (*chunks*) of ranges of the relation's keys. Only the relation knows which chunk has
+//! which range, and which rows have changed since a chunk was written (its *log*). Without that, every restart would
+//! have to write all chunks again.
 //!
-//! A *checkpoint* is the atomic write by which a relation stores its rows and its position in its key-value store. This
-//! file extends `RelationChunks` (`chunks.rs`), whose field `ranges` has the ranges of one open relation. Its flag
-//! `has_new_chunks` asks for a checkpoint, because the last one does not name all chunks.
+//! For example, one chunk has the keys below 5000, and the row 7 was deleted after it was written. `commit_into` stores
+//! the start of that range, the id of the chunk and the deletion, and `open` restores them. `live/output.rs` calls
+//! both.
+//!
+//! The ranges are written in the same atomic batch as the rows (the *checkpoint*), so they describe these rows after
+//! any crash, restore or copy. A chunk that they do not name is deleted, and a range whose chunk is missing is read
+//! from the key-value store. `docs/formats/views.md` describes the format.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,20 +1,19 @@
-//! Writes the columnar files (*chunks*) of a table or view. It runs in the thread of the column cache, one task at a
-//! time, and `ranges.rs` chooses the tasks.
+//! Writes the columnar files (*chunks*) that make scans of a table or view fast. The thread of the column cache calls
+//! `work`, which does one task and tells it when to call again.
 //!
-//! A task concerns one range of keys. It writes either a *base*, with all rows of the range from the store, or a
-//! *patch*, with the changes since the base. The relation continues meanwhile, because a chunk is written without its
-//! lock. The changes during that time go to the *log* of the range, in memory, and stay there when the new chunk is
-//! installed.
+//! The keys of the relation are divided into ranges. A file cannot be modified, but the relation must not stop while
+//! one is written. So each range also appends its changes to a *log* in memory, and a scan combines the files with that
+//! log.
 //!
-//! A log is a list of *segments*, so their number marks which changes a new chunk contains. A *load* is a period in
-//! which a table gains many rows. `kept` is the state that the relation has published. It `is_exact` if its rows are
-//! those of one LSN, which is not so while a large step is applied in parts.
+//! For example, a range has the rows `a, b, c`. `write_base` reads them from the key-value store, and writes the *base*
+//! chunk. Meanwhile `b` is deleted and `d` is inserted, which the log records. Later, `write_patch` moves the log into
+//! a second chunk, the *patch*, which has `d` and a bitmap that says that `a` and `c` remain. Each task notes how many
+//! segments the log had when it began, so that later changes stay in the log. If a task fails, the range usually drops
+//! its chunks, and is read from the store again.
 //!
-//! This file extends `RelationChunks` (`chunks.rs`), which has the `ranges` of one open relation. Only the thread that
-//! holds its lock `working` divides or combines ranges, so the index of a range stays valid during a task. A relation
-//! gets a new `RelationChunks` whenever it opens or applies an erasure, and the pointer comparisons detect that. A
-//! `ChunkSet` is the files of the relation in the cache. A range that *forgets* its chunks is read from the store
-//! again. The returned `WorkStatus` tells the cache whether and when to call again.
+//! The methods belong to `RelationChunks`, which has the `ranges` of one open relation. Only the thread that holds its
+//! lock `working` divides or combines ranges, so the index of a range stays valid during a task. A relation gets a new
+//! `RelationChunks` whenever it opens or applies an erasure, and the pointer comparisons detect that.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,20 +1,15 @@
-//! The statements of a `Draft` that alter an existing table or view: columns, options, indexes and `TRUNCATE`.
+//! Alters an existing table or view in a transaction: its columns, options and indexes, and `TRUNCATE`.
 //!
-//! A draft collects changes to definitions before they are proposed to the log. Most changes here keep the state of
-//! every materialized view, because a view reads its tables as they were defined when it was created. The exceptions,
-//! such as `truncate` and `allow_removals`, mark the table as *redefined*, which gives its views new states.
+//! A session collects such changes in a `Draft`, whose `definitions` are a private copy of the catalog, and proposes
+//! them to the log at the commit. Each method here checks one kind of statement and records its change in that copy. It
+//! also decides whether the materialized views that read the table must be built again.
 //!
-//! A materialized view is *bound*: its `Binding` records what its names meant when its state was created. The methods
-//! use these helpers of `draft.rs`:
-//! - `prepare` returns a definition, after it has stored the bindings that could not be derived after the change.
-//! - `store` gives a definition a new text, and `mark_as_altered` only makes this draft its last change.
-//! - `annotate` adds a change that affects no dependent, such as a property.
-//! - `update_dependents` plans the users of redefined names again. `update_valid_dependents` tolerates an invalid one.
+//! For example, `ALTER TABLE orders ADD coupon text` only stores a new text for `orders`. Its views keep their stored
+//! rows, because each has a `Binding`, which records its inputs as they were when it was created. In contrast,
+//! `TRUNCATE` of a table without a key cannot be expressed as changes of rows. So `truncate` adds the table to
+//! `redefined`, and `update_valid_dependents` gives its views new states.
 //!
-//! This file extends `Draft` (`draft.rs`). Its field `base` has the definitions of the log, and `definitions` has them
-//! with the changes so far. A table `is_stored_table` if it has a key, so that its rows are kept on disk. It is
-//! `captured` if a source copies it from another database. The `uses` of a definition are the names that it depends on,
-//! and `text_with` builds its stored text from a new statement.
+//! Changes that no dependent has to follow, such as the option `retain` of a table, are recorded with `annotate`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,19 +1,21 @@
-//! Renames definitions in a `Draft`, which collects the changes of a transaction before they are proposed to the log.
+//! Renames tables, views and other SQL objects in a transaction, and decides what their dependents (*users*) read
+//! afterwards.
 //!
-//! The dependents (*users*) of a renamed definition follow its id, and are not stored again. There is one exception: if
-//! another relation takes the former name in the same draft, those dependents are *passed* to it. Tools such as dbt
-//! replace a relation in this way: they rename `orders` to `orders_old`, and then `orders_new` to `orders`. The views
-//! of `orders` then read the new relation.
+//! Normally the users of a renamed table follow it, because they refer to its id. But tools such as dbt replace a table
+//! by two renames in one transaction, and expect the views to read the new one:
 //!
-//! `Draft::former_names` lists the names that renames have freed. `Draft::redefined` has the names whose meaning has
-//! changed, so that their users are planned again. A definition with a `future_name` is the temporary replacement of a
-//! materialized view, and does not count as a user.
+//! ```sql
+//! ALTER TABLE orders RENAME TO orders_old;
+//! ALTER TABLE orders_new RENAME TO orders;
+//! ```
 //!
-//! This file extends `Draft` (`draft.rs`). Its field `base` has the definitions of the log, and `definitions` has them
-//! with the changes so far. `prepare` and `complete_binding` store the *binding* of a materialized view, which records
-//! what its names mean, before a change makes that impossible to derive. `store` gives a definition a new text, and
-//! `mark_as_altered` only makes this draft its last change. `update_valid_dependents` plans the users of the redefined
-//! names again. A *plain view* is one that is not materialized.
+//! The first statement records in `former_names` that the name `orders` is free, and that the view `totals` has used
+//! it. After the second one, `pass_dependents` sees that another relation has taken that name. It changes the stored
+//! text of `totals` to read that relation, and adds the name to `redefined`, so that its users are planned again.
+//!
+//! The methods belong to `Draft`, in which a session collects the changes of a transaction. Its `definitions` are a
+//! private copy of the catalog with these changes. A definition with a `future_name` is the new version of a
+//! materialized view that is still being built, and does not count as a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,25 +1,20 @@
-//! Lets a statement build the new state of a materialized view while the old state still serves reads.
+//! Lets a transaction change the query of a materialized view without a time in which the view is unreadable.
 //!
-//! A `Draft` has the changes of a transaction that are not in the log yet. If they give a view another plan, the
-//! session does this:
+//! A view with another query needs a new *state*, which is its stored rows and the data of its operators. Building that
+//! can take hours, and the old state must serve reads until then. For example, a transaction gives `totals` another
+//! `WHERE` condition. Its `Draft` has the catalog with that change in `definitions`, and the committed one in `base`.
+//! The session then does this:
 //!
-//! 1. It gets a `Replacement` from the draft, and proposes its creation. That is an ordinary materialized view with a
-//!    temporary name, such as `totals (replacement)`, so every member that keeps the view builds it.
+//! 1. It calls `replacements`, and proposes the creation of `totals (replacement)`. That is an ordinary materialized
+//!    view with the new query, so every member that keeps `totals` builds it.
 //! 2. It waits until the replacement has caught up.
-//! 3. `switch_to` writes the name of the new state into the *binding* of the view, which is the stored record of its
-//!    state and inputs. One entry then drops the temporary name and makes all changes of the draft.
+//! 3. It calls `switch_to`, which gives `totals` the state of the replacement. One log entry then drops the temporary
+//!    name and makes all changes of the draft. `expected` lists the definitions that must not have changed meanwhile.
 //!
-//! `expected` lists the definitions that must not have changed meanwhile, so that apply can refuse a conflicting draft.
+//! Erasures use the same methods to build a view again with the same query (`rebuild`).
 //!
-//! In a binding, `origin` identifies the state, so `None` means that a new one is needed. `replaces` names the earlier
-//! state, and `future_name` marks a replacement and names its view. `Draft::base` has the definitions of the log, and a
-//! definition whose `altered` is `UNCOMMITTED` was changed by the draft.
-//!
-//! This file extends `Draft` (`draft.rs`), whose field `definitions` has the catalog with the changes so far. The
-//! *state* of a view is its stored rows and operators. `store` gives a definition a new text, and `binding.text(…)`
-//! builds that text from a statement and its binding. `binding.results()` names the materialized views that a view
-//! reads. If a binding `reads_stored_tables`, the view takes the rows of tables with a key from their stores, and
-//! otherwise it reads the records of their topics. *Apply* executes the entries of the log, and does not interpret SQL.
+//! The `Binding` that is stored with each view records its inputs, and names its state in `origin`. A view whose
+//! `origin` is `None` therefore needs a replacement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

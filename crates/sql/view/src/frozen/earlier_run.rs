@@ -1,16 +1,14 @@
-//! Keeps the result of a view readable while a migration makes the view build its state again. A *run* is the job that
-//! maintains a view with one plan, and a *frozen state* is a read-only copy of its rows at one LSN.
+//! Keeps the result of a view readable while a change of column types makes the view compute it again.
 //!
-//! Suppose that a source copies a table from PostgreSQL (it is *captured*), and that a column changes from `int` to
-//! `bigint`. A view with its sum gets a new plan, in which the sum is a `numeric`, and can be built only after the
-//! source has read the whole table again. The new run therefore takes a frozen state from the earlier one, and gives
-//! its rows the new types.
+//! Suppose that a source copies a table from PostgreSQL (the table is *captured*), and that its column `amount` changes
+//! from `int` to `bigint`. A view with `sum(amount)` gets a new plan, in which the sum is a `numeric`. It can be built
+//! only after the source has read the whole table again, and its queries would have to wait for that.
 //!
-//! `SharedView` (`shared.rs`) is what a running table or view shares with its readers. Each run has its own. Its
-//! `registration` carries the frozen state to the next run, and `frozen` has the states from which queries read while
-//! the current one is incomplete. A state is a `Published`, with the rows in `result`, their encoding in `codec`, and
-//! the recent changes in `window`. `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such
-//! as its plan (`compiled`) and its options. Its `origin.lsn` is the LSN at which the state was created.
+//! The job that maintains a view with one plan is called a *run*. Before the old run closes, `pass_result_to` gives the
+//! new one a read-only (*frozen*) copy of its rows. Before the new run discards the stored state, `rebuild.rs` calls
+//! `keep_earlier_result`. That converts the copy to the new types, so that the `bigint` 42 becomes the `numeric` 42,
+//! and lets queries read it until the build has finished. If the copy is too large to convert, or can have erased data,
+//! queries wait instead.
 
 use std::sync::Arc;
 

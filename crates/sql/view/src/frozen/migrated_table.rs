@@ -1,20 +1,18 @@
-//! Lets queries look up the rows of a captured table, which a source copies from another database, while a migration
-//! makes it open again. A *run* is the job that maintains the table with one definition, and a *frozen state* is a
-//! read-only copy of its rows at one LSN.
+//! Lets queries look up the rows of a table while a change of its columns makes it close and open again. This is done
+//! for *captured* tables, which a source copies from another database.
 //!
-//! After `ALTER TABLE orders ADD coupon text`, the table stores its state, closes, and opens with its new definition. That
-//! writes no row, but it waits for the disk several times. The bytes of the rows stay the same, so the new run gets a frozen
-//! state from the earlier one, and decodes it with the new columns until it is open.
+//! After `ALTER TABLE orders ADD coupon text`, the job that maintains the table (its *run*) stores its state and ends,
+//! and a new run opens with the new definition. That writes no row, but it waits for the disk several times, and
+//! lookups would wait too.
 //!
-//! A scan of all rows still waits. Only the open table can use the column cache, which saves more time than the wait costs.
+//! The bytes of the rows stay the same. So `pass_rows_to` takes a read-only (*frozen*) copy of the rows and indexes
+//! from the old run, `self`, and gives it to the `next` one with a codec for the new columns. A lookup of order 7 reads
+//! that copy, and gets NULL for `coupon`. `end_reopening` drops the copy when the table is open.
+//!
+//! A scan of all rows still waits. Only the open table can use the column cache, which saves more time than the wait
+//! costs.
 //!
 //! Invariant: at each of its LSNs, the frozen state has the rows that the table has at that LSN once it is open.
-//!
-//! This file extends `SharedView` (`shared.rs`), which one run shares with its readers. Its field `frozen` has the
-//! frozen states, and `current()` returns the live one. Both are a `Published`: the rows, their encoding (`codec`),
-//! their `indexes`, and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN. A *step*
-//! takes the table to a later LSN. `ColumnChanges::between` returns `None` if a migration changes the bytes of the
-//! rows.
 
 use std::sync::Arc;
 

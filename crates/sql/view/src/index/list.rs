@@ -1,16 +1,15 @@
-//! The stored list of the indexes of a relation (`docs/formats/views.md`).
+//! Stores which secondary indexes a table or view has, and keeps that list valid when its columns change.
 //!
-//! The entries of an index have only its number. The list says which columns that number stands for, so a migration that
-//! moves columns changes nothing else.
+//! The entries of an index begin with its number (its *prefix*), and do not say which columns they are for. After a
+//! restart, the relation needs this list to know what each number stands for, and whether that index is complete. An
+//! index is identified by its *signature*, which has the position of each column and a hash of the plan of each
+//! expression.
 //!
-//! An index consists of *parts*, which are columns or expressions. Its *signature* has the position of each column, and
-//! a hash of the plan of each expression. An index that `is_complete` has entries for all rows. One without a `key` can
-//! no longer be used, and its entries are removed.
+//! For example, index 1 is on `city`, the third column. If the second column is dropped, `migrate_indexes` only changes
+//! that position in the list, and all entries stay. If `city` gets a type whose keys have other bytes, the index loses
+//! its `key` in the list instead. It is then no longer used, and its entries are removed in the background.
 //!
-//! This file extends `Indexes` and `Index` (`index.rs`), the open indexes of one relation. The *prefix* of an index is
-//! its number, with which the keys of its entries begin. An `IndexKey` has the planned parts, and `is_computed` if one
-//! is more than a column. A *frozen copy* is a read-only copy of the relation's state, which queries use during a
-//! migration.
+//! `docs/formats/views.md` describes the format.
 
 use std::sync::Arc;
 

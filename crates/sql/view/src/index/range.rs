@@ -1,21 +1,17 @@
-//! Reads the rows of a table or view whose key or indexed values are in a range, or the first rows in that order. It
-//! serves queries such as `WHERE shop = 7 AND at >= '2026-01-01' ORDER BY at LIMIT 10` without a scan. The stored
-//! entries are merged with those that have changed since the last checkpoint, and the changes after the LSN of the
-//! query are undone.
+//! Reads the rows of a table or view whose key or indexed values are in a range, without scanning all rows. Queries
+//! call `ViewHandle::range` for this.
 //!
-//! Arrow's row format sorts like the values, begins a NULL with the byte 0, and puts the columns one after another. A range
-//! of values is therefore a range of bytes. The read returns at least the requested rows, and the query filters and sorts them.
+//! For example, a query has `WHERE shop = 7 AND at >= '2026-01-01' ORDER BY at LIMIT 10`, and the table has an index on
+//! `(shop, at)`. Its `KeyRange` has `equal` = 7, `from` = that date, and asks for the `first` 10 rows. The read then
+//! does this:
 //!
-//! The *parts* of a key are its columns or expressions. `kept` is the state that the relation has published.
-//! `needed.check` fails if the reader needs a row that the view could not compute, or a value that does not fit its
-//! column.
+//! 1. It encodes these values like the stored keys. Arrow's row format sorts like the values, begins a NULL with the
+//!    byte 0, and puts the columns one after another, so a range of values is a range of bytes.
+//! 2. It merges the entries on disk in that range with those in memory that have `changed` since the last checkpoint.
+//! 3. It undoes the changes after the LSN of the query (`later`), and stops when 10 rows have passed its conditions.
 //!
-//! This file extends two types. `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the
-//! `SharedView` (`shared.rs`), which the thread that maintains the relation shares with all readers. `version_at`
-//! returns the relation that had the name at an LSN, and `read_at` locks a state from which that LSN can be read. In
-//! that state, `result` has the rows under their *storage keys*, which are their encoded keys, and `indexes` has the
-//! entries of all secondary indexes, each under its own prefix. Both keep what has `changed` since they were last
-//! stored in memory. `later` returns by how much the count of each row has grown after an LSN.
+//! The result has at least the requested rows, and the query filters and sorts them. The read holds the lock on the
+//! published rows and indexes, so it gives up if there are too many rows, and the query scans instead.
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -1,52 +1,30 @@
-//! Takes one step of a relation: reads its input up to a cut of the log (the ends of the partitions at one LSN), runs
-//! the operators and publishes the changes. `pass.rs` chooses that cut, which is called the *goal*.
+//! Updates a table or view by one *step*: reads its new input up to a later LSN, runs the operators of its query, and
+//! publishes the changes of the result. `pass.rs` chooses that LSN, the *goal*, and calls `advance`.
 //!
-//! # The problem
+//! Readers must see a step all at once, but its size has no limit. It can be one record, or the first read of a topic
+//! with a billion records. It must fit in memory in both cases, and a crash must not discard hours of work.
 //!
-//! A step must become visible all at once, but its size has no limit. It can be one record, or the first read of a
-//! topic with a billion records. It must fit in memory in both cases, and a crash must not discard hours of work.
+//! For example, a step with 3 records collects them in a `StepBuffer`, runs the operators once, and publishes one
+//! change. A step with a million records runs them whenever the buffer is full, by default about 60 times. When the
+//! changes of the result use too much memory, it applies them early as a *part*, and can store a checkpoint. The
+//! `phase` is then no longer `Exact`, and until the step ends, queries can only read a copy of the earlier rows.
 //!
-//! # Terms
+//! `complete_step` does this:
 //!
-//! - A *chunk* is the input for one run of the dataflow. Its records and bytes are limited. (It is not a chunk of the
-//!   column cache, from which `read_partition` can also take rows.)
-//! - A *part* is a set of result changes that is applied before its step has ended. After the first part, the phase of
-//!   the relation is no longer `Exact`, and queries can only read a frozen copy of the earlier rows.
-//! - *Deferred input* is input that an operator has kept for a later run, because its output would be too large. The
-//!   *backlog* is work that has become due with the clock or a watermark.
+//! 1. It sets the clock, and finishes any *deferred input* from the last checkpoint. That is input which an operator
+//!    has kept for a later run, because its output would have been too large.
+//! 2. It reads the changes of the tables and views that this one reads (its *upstreams*), and then the new records of
+//!    each partition, up to the end offsets in `goal.cut`.
+//! 3. It retracts the events of streams that were deleted or truncated (`hidden_events.rs`).
+//! 4. It raises the watermarks, and runs the operators until no more rows are due, such as those of closed time
+//!    windows. The watermarks come last, because the records of this step can be older than them.
+//! 5. It applies the remaining changes, and makes the goal readable.
 //!
-//! # One step
-//!
-//! 1. Set the clock, and finish the deferred input that an earlier checkpoint has left.
-//! 2. Read the changes of each upstream table or view, and then the new records of each partition.
-//! 3. Whenever a chunk is full, run the dataflow and advance the position. If the buffered changes are large, apply
-//!    them as a part, and take a checkpoint if one is due.
-//! 4. Retract the events that have become hidden (`hidden_events.rs`).
-//! 5. Raise the watermarks, and run the dataflow until it has no backlog. The watermarks come last, because the records
-//!    of this step can be older than them.
-//! 6. Apply the remaining changes, and make the goal readable.
-//!
-//! For example, a step with 3 records runs the dataflow once, and publishes one change. A step with a million records
-//! runs it about 60 times with the default chunk size, and applies a part whenever its changes exceed half of its
-//! memory.
+//! The methods belong to `Live`, an open table or view. They move data from its `input`, which has the position in the
+//! log, through its `state`, which has the operators (the *dataflow*), to its `output`, which readers see.
 //!
 //! Invariants: at each checkpoint, the dataflow has received exactly the input up to the position. If a restart could
 //! not repeat a step exactly, that step is stored before the views and sinks of this relation can see it.
-//!
-//! The phase is `Building` during the first step, `Between` within any later step that has applied a part, and `Exact`
-//! otherwise. `was_exact` means that the first step is complete. `state.note` records what the next checkpoint must
-//! store, and `Unstored::OnlyCopy` makes that checkpoint urgent.
-//!
-//! # The types
-//!
-//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
-//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
-//! options. `StepBuffer` has the input for the next run of the dataflow, and the changes that are not applied yet. A
-//! *checkpoint* stores the state and the position on disk. A goal `skips_lsns` if its step combines several writes.
-//!
-//! After a step has run out of memory, it is retried with a later goal, in case the data was corrected.
-//! `context.earliest_step_end` is the earliest such goal, so a position before it means that this step is a retry.
-//! `RunError::Reload` makes the view start again from the stored rows of its inputs.
 
 use std::time::Instant;
 

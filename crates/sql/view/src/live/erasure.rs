@@ -1,19 +1,19 @@
-//! Applies erasures, which are requests to remove the records of a person, to a running table, and removes the erased
-//! data from its files afterwards.
+//! Removes the data of a person from a running table: first from what queries see, and then from its files.
 //!
-//! Queries must not return an erased row, but should not wait until large files are written again. So the rows are
-//! removed between two steps, and queries wait only for that. The data is then invisible, but it is still in the stored
-//! history, in the list of deleted keys, and in the files of the store. The table removes it from there in the stages
-//! of [`Stage`], a part at a time, for all erasures that it has applied.
+//! An *erasure* is a request in the log to remove such records. Queries must not return an erased row, but the files of
+//! a large table take long to write again, and queries should not wait for that.
+//!
+//! For example, customer 7 is erased at LSN 200. Before the table processes more input, `apply_erasures` removes that
+//! row at all LSNs, and queries wait only for this. Its bytes are then still in the stored history of changes, in the
+//! list of deleted keys, and in the files of the key-value store. `clean_erased` removes them in the stages of
+//! [`Stage`], a little between two updates of the table. At the end, it records LSN 200 as cleaned, so that the erasure
+//! can be reported as complete.
+//!
+//! The methods belong to `Live`, an open table or view, whose `output` has the rows and the history, and whose `state`
+//! has the store. Its field `cleaning` has the current stage.
 //!
 //! Invariant: `TableIdentity::cleaned`, the last erasure whose data has left the files, advances only after the last
 //! stage. After a restart, the stages begin again.
-//!
-//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
-//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
-//! options. A *step* takes the table to a later LSN, and a *checkpoint* stores its state on disk. An erasure is
-//! identified by its LSN. `state.records()` has the last record of each key, and the *history* is the recent changes
-//! that queries of earlier LSNs need. `RunError::Rewrite` makes the table build a new copy of its store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

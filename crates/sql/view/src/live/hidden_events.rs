@@ -1,28 +1,23 @@
-//! Retracts the events that the deletion of a stream, `$tb` (truncate before), `$maxCount` or `$maxAge` has hidden. A
-//! query of `events()` no longer returns them, and a view must stay equal to its query.
+//! Takes events out of a view again when their stream is deleted or truncated.
+//!
+//! The deletion of a stream, `$tb` (truncate before), `$maxCount` and `$maxAge` hide events. A query of `events()` no
+//! longer returns them, and a view must stay equal to its query. But the topic has no record for each hidden event, so
+//! the view must find them itself.
 //!
 //! Suppose that a view contains the versions 0 to 9 of `order-1`, and that the metadata of the stream gets `$tb = 4`.
 //!
-//! 1. The view reads the new metadata event, and marks `order-1` as due (`input/events.rs`).
-//! 2. When it has read all records of the step, it asks the shard which versions the stream has at that cut: 4 to 9.
-//! 3. It reads the other events again through the stream index, and passes them to the operators with the weight -1.
-//! 4. It stores the range that it now contains (`contained_events.rs`). With `$maxAge`, the stream is due again when its
-//!    first event expires.
+//! 1. The view reads the new metadata event, and notes that `order-1` is *due* for a check (`input/events.rs`).
+//! 2. When it has read all records of the current update (*step*), `advance.rs` calls `follow_hidden_events`. That asks
+//!    the stream index which versions are visible there: 4 to 9.
+//! 3. It reads the other events again, and passes them to the operators of the view with the weight -1.
+//! 4. It stores the range that the view now contains as the `entry` of the stream. With `$maxAge`, the stream is due
+//!    again when its first event expires.
 //!
-//! The range only moves towards later versions. For any other change, such as a lower `$tb`, the view *clears* the stream: it
-//! retracts all events, and then inserts the visible ones. It also does so when it first loses version 0, because a
-//! user-defined aggregate keeps only its state for such a stream.
+//! The range only moves towards later versions. For any other change, such as a lower `$tb`, the view *clears* the
+//! stream: it retracts all events, and then inserts the visible ones. It also does so when it first loses version 0,
+//! because a user-defined aggregate keeps only its state for such a stream.
 //!
-//! A scavenge, which removes hidden events from the disk, keeps their records until the checkpoint of the view has
-//! retracted them. The *goal* is the position in the log at which the step ends.
-//!
-//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
-//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
-//! options. `input.contained` has the *entry* of each stream: the range of versions that the operators contain, and
-//! when the stream is *due* for its next check. The end `OPEN` includes all later events. `VisibleEvents::next` is the
-//! version after the last event of the stream. `run_operators` runs the operators over the input that is buffered in
-//! `step`, and `drain_operators` can then apply the changes and store a checkpoint. `state.note` records that the next
-//! checkpoint has something to store.
+//! The records can still be read, because their removal from disk waits until the view has stored their retraction.
 
 use std::ops::Range;
 

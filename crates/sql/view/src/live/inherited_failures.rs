@@ -1,15 +1,16 @@
-//! Passes the errors of a view's inputs on to the rows of the view that depend on them.
+//! Makes reads of a view fail where its rows were computed from wrong rows of another table or view.
 //!
-//! An input view can have *failing rows*, for which an expression fails. An input table can have *unfit* values, which
-//! do not fit their column. In both cases, the input describes which of its rows are wrong, such as "those with
-//! `shop = 7`". After each step, this file translates these descriptions through the operators of the view. If the view
-//! groups by `shop`, only reads of that group fail. If it adds up all shops, every read fails.
+//! A view continues without a row for which its query raises an error, and a table keeps a placeholder for a value that
+//! does not fit its column. Each refuses reads of the rows concerned. A view that reads such an input (an *upstream*)
+//! must do the same, or it would return wrong numbers.
 //!
-//! This file extends `Live` (`live.rs`), an open table or view. Its `input` reads the topics and the upstream relations
-//! and has the position, `state` has the operators, `output` has what readers see, and `context` has the plan and the
-//! options. A *step* takes it to a later LSN. A description is an `AffectedRows`, whose default means all rows. A
-//! `Period` is a description with the LSNs at which it applies. `ViewInput` is an input as the view was planned, and
-//! `SharedView` is that input as it runs now. The result goes to `status.failures().inherited`, where reads check it.
+//! For example, an upstream reports the `Period` "the rows with `shop = 7` are wrong from LSN 100 until LSN 120".
+//! `inherit_failures` translates that description through the operators of this view. If the view groups by `shop`,
+//! only reads of that group at those LSNs fail. If it adds up all shops, every read there fails, which is the default
+//! of `AffectedRows`.
+//!
+//! `advance.rs` calls this method of the open view (`Live`) before it publishes a new LSN. The result goes to
+//! `status.failures().inherited`, where reads check it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,27 +1,20 @@
-//! The input side of an open table or view: which topics it reads, how far it has read them, and how their records
-//! become rows for the operators.
+//! Tracks how far an open table or view has read its topics, and turns new records into rows for its operators.
 //!
-//! The *position* has a *cut* for each partition, which says where the partition ended and which transactions were
-//! still open. The input of a step is the difference between the position and a later cut (`new_records`). The records
-//! of a transaction therefore arrive at the LSN of its commit, and the input depends only on the log.
+//! A relation must get each committed record exactly once, and at the same LSN on every member. An offset for each
+//! partition is not enough for that, because the records of a transaction become visible only at its commit. So the
+//! `position` is a *cut*: for each partition, its end offset at one LSN and the transactions that were still open
+//! there.
 //!
-//! `pass.rs` asks here at which cuts the next steps can end, and `advance.rs` decodes the records and moves the
-//! position. The rows of other tables and views come from `upstream.rs`.
+//! For example, a partition ends at offset 50 at LSN 100, and a transaction with the offsets 40 to 44 is open. At LSN
+//! 110, it ends at offset 60, and that transaction has committed. The update (*step*) from LSN 100 to 110 then reads
+//! the offsets 40 to 44 and 50 to 59. `new_records` returns the two cuts, and `decode` converts the records.
+//!
+//! `pass.rs` asks `LiveInput` at which cuts the next steps can end. Besides the writes, these are the LSNs for which a
+//! reader waits, and those at which a sink ends a batch (`sink_marks`). `advance.rs` reads the records and moves the
+//! position, and `store.rs` stores it with each checkpoint. Input from other tables and views (`upstreams`) comes from
+//! `upstream.rs`.
 //!
 //! Invariant: the LSN and the offsets of the position only advance.
-//!
-//! Other terms:
-//! - A *mark* is an LSN at which a sink that appends ends a batch, so a step must end there too.
-//! - *Missed* offsets had lost their records before the relation read them (`input/missed.rs`).
-//! - `phase.is_exact()` means that the position is the cut of one LSN, and `was_exact()` that the first build is
-//!   complete.
-//! - `context.earliest_step_end` is the first LSN at which a step may end.
-//! - A *hold* is the LSN up to which a dependent view or a sink has stored the changes of this relation.
-//!
-//! A *step* takes the relation from one LSN to a later one, and a *checkpoint* stores its state and its position on
-//! disk. `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such as its plan (`compiled`)
-//! and its options. Its `shared` is what readers see. An *upstream* is a table or view whose rows this one reads. A
-//! *source* is an input of the operators.
 
 mod chunks;
 mod clock;

@@ -1,26 +1,21 @@
-//! The output side of an open table or view. It applies the changes that the operators have computed to everything that
-//! readers see: the rows, their indexes, the *window* of recent changes, and the list of failing rows.
+//! Applies the changes that the operators of a table or view have computed to everything that readers see: the rows,
+//! their indexes, the `window` of recent changes, and the list of rows for which the query fails.
 //!
-//! These are in `Published`, behind the lock `SharedView::kept`. A small step changes all of them under one write lock
-//! (`publish_step`). A large step is applied in *parts* (`publish_part`). The rows are then marked as unreadable until
-//! the step ends, and queries read a frozen copy of the earlier rows (`freeze`).
+//! These parts must always agree with each other, so they are in one value, `Published`, behind the lock
+//! `SharedView::kept`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
+//! `goal`).
+//!
+//! For example, a write at LSN 105 raises a total from 10 to 12. Under one write lock, `publish_step` replaces that
+//! row, updates the indexes, appends the change to the window, and sets the LSN to 105. A step with a million changes
+//! does not fit in memory. So `freeze` first gives queries a copy of the earlier rows, and `publish_part` applies one
+//! part after another. The rows stay unreadable (`is_exact` is false) until `publish_step` adds the last part.
+//!
+//! The view of a sink that only appends rows keeps no result. Its changes go to an `outbox` instead, until the sink has
+//! delivered them. `Marks` has the LSNs at which that sink ends its batches.
 //!
 //! `advance.rs` calls these methods during a step, and `store.rs` calls those for checkpoints and for freeing memory.
 //!
 //! Invariant: readers see either all changes of a step or none.
-//!
-//! Other terms:
-//! - The *phase* is `Building` during the first step, `Between` after a part of a later step, and otherwise `Exact`.
-//! - The *outbox* of a sink that appends has the rows that it has not delivered. A *mark* is an LSN at which that sink
-//!   ends a batch.
-//! - *Chunks* are the files of the relation in the column cache.
-//! - *Held* changes are older than the window, and are kept for views and sinks that are behind.
-//! - A row is *unfit* if a value does not fit its column.
-//!
-//! A *step* takes the relation from one LSN to a later one, its *goal*. A *checkpoint* stores its state on disk.
-//! `RunContext` (`run_context.rs`) has what stays the same while a relation runs, such as its plan (`compiled`) and its
-//! options. `view_history` is the id of the sequence of changes; a new id tells readers that they cannot continue from
-//! their position.
 
 mod erasure;
 

@@ -1,54 +1,31 @@
-//! Chooses the steps by which a relation catches up with the log. The runner calls `catch_up` once in each turn, and
-//! `advance.rs` executes the steps that it chooses.
+//! Decides at which LSNs a table or view stops while it catches up with the log.
 //!
-//! # The problem
+//! A relation advances in *steps*, which are atomic updates, and can be read only at the LSNs that no step has skipped.
+//! One step for each write would keep every LSN readable, but a relation that is far behind would then never catch up.
+//! A view that reads other tables and views (its *upstreams*) can also stop only where all of them can be read.
 //!
-//! A relation (a materialized view or a table with a key) must equal its query at every LSN at which it can be read.
-//! The simplest way is one step for each LSN that has changed its input. But a relation that is far behind would then
-//! never catch up, and a view that reads other relations can only stop where all of them can be read.
+//! For example, a view is at LSN 100, its topic has changed at 103 and 107, and the log is at 110. It takes a step to
+//! 103 and one to 107, and then publishes 110 without running its operators. If the topic had changed 5,000 times, one
+//! step would go directly to the latest LSN.
 //!
-//! # Terms
+//! The job of the relation calls `catch_up` whenever it wakes. One such call is a *pass*, and does this:
 //!
-//! - A *cut* says where each partition ended at one LSN. A *step* takes the relation from one cut to a later one.
-//! - A step *skips* LSNs if it combines several writes. The relation can never be read at a skipped LSN.
-//! - An *upstream* is a table or view whose stored rows this view reads. Its *span* is the range of LSNs in which it is
-//!   the input. That range is limited only around a replacement.
-//! - A *mark* is an LSN at which an appending sink ends a batch. The view must end a step there too.
+//! 1. It checks that the relation may advance: its `links` to its inputs match the current catalog, the columns that it
+//!    reads exist, and its sink does not have too many undelivered rows.
+//! 2. It asks the log for a `Cut`, which has the end offsets of the partitions, at each later LSN at which an input
+//!    topic or a watermark has changed.
+//! 3. If the view has upstreams, it adds the LSNs at which they have changed, and stops at the last LSN that all of
+//!    them have reached (`catch_up_within_limits`). A `Span` names one upstream, and the LSNs at which it is the input.
+//! 4. If these steps are few and fast enough (`pace.rs`), it has `advance.rs` take them one by one. It adds a step
+//!    wherever the clock makes a row enter or leave.
+//! 5. Otherwise it takes one step that skips LSNs. That ends where a sink ends a batch (a *mark*), at an LSN for which
+//!    a reader waits, or else at the latest LSN.
 //!
-//! # One pass
+//! After a restart, a relation with readers skips nothing until it has reached the LSN at which it was opened
+//! (`repeats_steps`). One of its readers can have stored a position at any of those LSNs, and needs to find it again.
 //!
-//! 1. Check that the relation may advance: its links match the current definitions, the columns that it reads exist,
-//!    and its sink does not have too many undelivered rows.
-//! 2. Ask the log for the cuts after the position at which an input topic or a watermark has changed.
-//! 3. If the view has upstreams, add the LSNs at which they have changed, and stop at the last LSN that all of them
-//!    have reached (`catch_up_within_limits`).
-//! 4. If these steps are few and fast enough (`pace.rs`), take them one by one. Add a step wherever the clock makes a
-//!    row enter or leave.
-//! 5. Otherwise take one step that skips LSNs. It ends at the first mark, at an LSN for which a reader waits, or else
-//!    at the latest LSN.
-//!
-//! For example, a view is at LSN 100, its topic has changed at 103 and 107, and the log is at 110. The pass takes a
-//! step to 103 and one to 107. It then publishes 110 without running the operators. If the topic had changed 5,000
-//! times, one step would go directly to the latest LSN.
-//!
-//! After a restart, a relation with readers skips nothing until it has reached the LSN at which it was opened. One of
-//! its readers can have stored a position at any of those LSNs, and needs to find it again.
-//!
-//! `phase.is_exact()` means that the relation is at the cut of one LSN, and not in its first build or within a large
-//! step. `context.earliest_step_end` is the first LSN at which a step may end. `repeats_steps` means that no LSN may be
-//! skipped.
-//!
-//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
-//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
-//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
-//! other threads see of the relation. `input.opened_at()` is the LSN that was applied when the relation was opened, or
-//! its position if that was later.
-//!
-//! The *links* of a relation name its inputs, sinks and indexes under one version of the definitions. `current_links`
-//! returns `None` if the definitions have changed since, and the relation then waits for new links.
-//! `links.columns.obstacle` is the reason why a column that the view reads is unusable, for example because it was
-//! dropped. `Role::Replaced { at }` means that a new state has had the view's name since the LSN `at`, so this one
-//! advances only to the LSN before it.
+//! The methods belong to `Live`, an open relation, whose `input` has its position in the log. Its `phase` is exact
+//! unless it is in its first build or in the middle of a large step.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,23 +1,18 @@
-//! Computes a view again from the stored rows of its inputs, and publishes the difference as one step.
+//! Computes a view again from the stored rows of its inputs, and publishes only the difference to its previous result.
 //!
-//! Suppose that a migration replaces the column `amount`, which a view adds up. The table no longer has the old values, so
-//! the view cannot retract them from its operators. A new state would end its subscriptions and reload its sinks. The view
-//! therefore keeps its result and its history:
+//! Suppose that a source copies a table from another database, where the column `amount` is replaced by one with other
+//! values, and that a view adds it up. The table no longer has the old values, so the view cannot subtract them.
+//! Starting with an empty result would end the subscriptions of the view, and make its sinks send all rows again.
+//! `pass.rs` therefore calls `recompute` on the open view (`Live`), which keeps the result and does this:
 //!
-//! 1. A checkpoint records that it has consumed no changes of its inputs. After a crash, it is then built from the
-//!    beginning.
-//! 2. It empties its operators.
-//! 3. One step retracts all rows of the result, and reads all rows of the inputs. Equal rows cancel.
+//! 1. It stores a checkpoint which says that the view has read nothing from its inputs. After a crash, the view is then
+//!    built from the beginning.
+//! 2. It empties the stored data of the operators.
+//! 3. In one atomic update, it retracts all rows of the result, and reads all rows of the inputs (`spans`) at the LSN
+//!    of `cut`. Equal rows cancel.
 //!
-//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
-//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
-//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
-//! other threads see of the relation.
-//!
-//! A `Cut` says where each partition ended at one LSN. Each `Span` names a table or view that this view reads (an
-//! *upstream*), and a *feed* has its rows for one step. `phase.is_exact()` means that the result is that of one LSN.
-//! `FailingRows` stores the input rows for which the query has raised an error. `has_outbox` marks the view of a sink
-//! that appends, and `origin.lsn` is where the state of the view was created.
+//! If only the total of shop 7 has changed, from 10 to 12, readers therefore get just the removal of `(7, 10)` and the
+//! insertion of `(7, 12)`.
 
 use daybook_dataflow::ZBatch;
 use daybook_handle::Cut;

@@ -1,27 +1,17 @@
-//! Opens a table or view from its checkpoint, takes new checkpoints, and keeps its memory within its share of the
+//! Opens a table or view from its last checkpoint, takes new checkpoints, and keeps its memory within its share of the
 //! budget.
 //!
-//! A checkpoint writes the position in the log, the state of the operators and the published rows in one atomic batch.
-//! So they always belong together, and a restart neither loses nor repeats input. A checkpoint is due after an
-//! interval, or earlier if much is unstored (*dirty*), or if the input since the last one may soon be unavailable.
+//! A running relation (`Live`) changes three things in memory: its position in the log (`input`), the data of its
+//! operators (`state`), and its rows (`output`). If they were stored separately, a crash could lose a record or count
+//! it twice. So a *checkpoint* writes all three to the key-value store in one atomic batch.
 //!
-//! Only what is stored can be evicted from memory. A relation that exceeds its share therefore takes a checkpoint, and
-//! then evicts its largest parts first.
+//! For example, a view takes a checkpoint at LSN 100, and crashes at LSN 130. `open` restores all three parts as of LSN
+//! 100, and the view reads the later records again. That needs its input, so each checkpoint reports how far the view
+//! is stored: to retention in `stored_offsets`, and to the tables and views that it reads in `hold`.
 //!
-//! `phase.is_exact()` means that the rows are those of one LSN, and not in the middle of a build or a large step.
-//! `Unstored::OnlyCopy` means that the input can no longer produce the unstored changes. A *hold* tells the inputs of
-//! the relation up to which LSN it has stored their changes.
-//!
-//! `Live` (`live.rs`) is one open relation on the thread that maintains it. Its `input` has its position in the log and
-//! reads the changes after it, its `state` has the operators and the key-value store, and its `output` publishes the
-//! rows and changes to readers. `context` has what outlives a reopening, such as the plan, and `context.shared` is what
-//! other threads see of the relation.
-//!
-//! The table `META` of the store has the position and the other summaries of a checkpoint. A marker file
-//! (`mark_checkpointed`) records that the directory has had a checkpoint, so a store that has lost it is not taken for
-//! a new one. `status.details()` is the status that monitoring, retention and the other members read. *Upstreams* are
-//! the tables and views that a view reads, and `held_after()` is `Some` if other views or sinks read this relation.
-//! *Chunks* are columnar copies of ranges of its rows, which speed up scans.
+//! A checkpoint is due after an interval, or earlier if much is unstored (*dirty*), or if the input since the last one
+//! may soon be unavailable (`Unstored::OnlyCopy`). Only what is stored can be evicted from memory. A relation that
+//! exceeds its share therefore takes a checkpoint, and then evicts its largest parts first.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,16 +1,13 @@
 //! Lists each copy of a table, view, index or sink in the cluster, with its member, its state and its lag. This is the
 //! content of `daybook.placements` and of a part of `daybook cluster status`.
 //!
-//! It combines the placement, which says where a definition should be, with the reports in which the members say what
-//! they have. A copy that is wanted but not complete yet is `arriving`, and one that is no longer wanted is `leaving`.
+//! An operator who moves a view needs to see whether the move has finished. So this file combines the `Placement`,
+//! which says where a definition should be, with the reports in which the members say what they have. For example,
+//! while `totals` moves from member 1 to member 2, it is `leaving` on member 1 and `arriving` on member 2. Afterwards,
+//! only member 2 is listed, as `live`.
 //!
-//! A report names each relation by its *state*, which is the name of its directory. Its `Presence` is `Kept` when the
-//! copy is complete, and `HandedOver` when a leaving copy gets no new queries. A *label* is the value of the option
-//! `members`. Temporary replacements (`future_name`) and the internal views of sinks are not listed.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. `Placement` (`placement.rs`) is computed from the definitions: `includes` says whether a
-//! member should have one, and `assignment` gives the reason.
+//! A report names each relation by its directory, which `state_of` returns. Replacements that are being built
+//! (`future_name`) and the internal views of sinks are not listed.
 
 use std::collections::BTreeMap;
 

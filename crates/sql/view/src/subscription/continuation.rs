@@ -1,22 +1,19 @@
-//! Lets a subscription to a table continue after a very large transaction, and after a migration. Normally it reads
-//! from the *window* of the table's recent changes. A large step does not fit there, and a migration closes the table
-//! and starts a new *run* of it.
+//! Lets a subscription to a table continue after a very large transaction, and after a change of the table's columns.
 //!
-//! While a table has such subscriptions, it holds each large step for a fixed time, so a slow client cannot keep it on
-//! disk. An altered table runs again with the same *history* (the id of its uninterrupted sequence of changes), and the
-//! subscription moves to that run with its own columns. It finds them by their ids, and ends only if one that it reads
-//! has lost its values or its type.
+//! A `Subscription` is only a position (`at`) in the `window` of the table's recent changes. Without this file, it
+//! would end with an error in two cases:
+//!
+//! - A transaction updates a million rows, and that change (*step*) does not fit in the window. The table holds it on
+//!   disk for a fixed time, divided into pieces. `take_piece` reads one piece in each call, and keeps the rows that the
+//!   subscriber needs. After the last piece, it queues them in `taken` as one change.
+//! - `ALTER TABLE` drops a column that the subscriber does not read. The job of the table ends, and a new one (a *run*)
+//!   starts with the new columns. `follow_latest_run` moves the subscription there, and finds its columns by their ids,
+//!   so that the subscriber still gets rows of the same form. The subscription ends only if a column that it reads has
+//!   lost its values or its type.
+//!
+//! `subscription.rs` calls these methods when the subscriber asks for more changes.
 //!
 //! Invariant: the subscriber gets a step as one change, without the rows that have existed only within it.
-//!
-//! `Subscription` (`subscription.rs`) is one subscriber's position in the changes of the relation `view`. It has
-//! fetched all changes up to the LSN `at`, and `taken` queues those that it has not returned yet. A *selection* limits
-//! it to the rows with certain keys. `route` has that selection, and an inbox into which the relation puts the matching
-//! changes. `needed` says which wrong rows make the subscription fail. `copies` counts how often the relation's state
-//! was replaced, for example by a copy from another member.
-//!
-//! `view.kept` has the `Published` state of the table. `Subscribers` is shared by all runs of a table, and knows the
-//! latest one. A `Piece` is one part of a large step. `Taken::Part` tells the caller that there is more to fetch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,21 +1,17 @@
-//! Writes all rows of a stored table again, after an erasure or a migration that cannot be applied in place. The runner
-//! calls this after `RunError::Rewrite`, and queries wait meanwhile.
+//! Writes all rows of a table with a key again, after an erasure or a change of its columns that cannot be applied in
+//! place. The job that maintains the table calls `rewrite_table` after `RunError::Rewrite`, and queries wait meanwhile.
 //!
-//! The log may no longer have the records of the rows. So the table restores the last record of each key from its old
-//! store, applies the erasures, and decodes it with the present definition.
+//! For example, an erasure sets the field `email` to null in the records of one customer. The table cannot simply read
+//! its topic again, because retention may have removed the records of its rows. So it restores the last record of each
+//! key from its old store (`LastRecords`), applies the erasures, and decodes the record with the present definition.
+//! The new rows (`ResultRows`) go to a new store, which gets the old position in the log. The recent changes of the
+//! table are kept only if nothing was erased, and the old and the new rows agree in their common columns.
 //!
 //! The old store can be the only copy, so the new one is complete before it takes its place. It is in a new directory,
 //! because the files of a store keep deleted values for some time.
 //!
-//! `TableIdentity` says what the stored rows were made from: `erased` is the last erasure that they reflect, and
-//! `cleaned` the last one whose bytes have left the files. Its `history` is the id of the table's sequence of changes.
-//!
-//! `RunContext` (`run_context.rs`) has what the job of one relation keeps while it closes and reopens its state: the
-//! plan (`compiled`), the directory of the state (`dir`), the client of the log (`shard`), and what it shares with
-//! readers (`shared`). Setting `shared.kept` to `None` withdraws the published rows from those readers. `Tables` is a
-//! key-value store, in which `LastRecords` has the last record of each key and `ResultRows` the rows. Its table `META`
-//! has the *checkpoint*: the position in the log and the `progress`. `phase.was_exact()` means that the first build has
-//! finished. `Shortened` tells the user when and why earlier versions of rows were discarded.
+//! The methods belong to `RunContext`, which has the plan (`compiled`) and the directory (`dir`) of the table while its
+//! store is closed. `TableIdentity` records in each store which definition and which erasures its rows reflect.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,19 +1,15 @@
-//! Finds the LSNs at which a view can end a step, if it reads tables or other views (its *upstreams*).
+//! Finds the LSNs to which a view can advance, if it reads tables or other views (its *upstreams*).
 //!
 //! The view needs the rows of all upstreams at the same LSN. But each advances by itself, and one that is behind
-//! combines writes into a step that *skips* the LSNs in between. For example, if one upstream went from LSN 100
-//! directly to 130, and the other has reached only 120, the view can go no further than 100. So it also asks all of
-//! them to stop at a common LSN. `live/pass.rs` chooses the steps from these answers.
+//! combines many writes into one update (*step*). It cannot be read at the LSNs that such a step has skipped.
 //!
-//! `kept.window` has the recent changes of an upstream, and `pieces_after(lsn)` fails if that LSN was skipped or is too
-//! old. `upstream.followed` is the relation that the last step has read. It differs from the one in `links` after a
-//! replacement.
+//! For example, a view joins `a` and `b`. If `a` went from LSN 100 directly to 130, and `b` has reached only 120, the
+//! view can go no further than 100. `common_lsn` finds that LSN. It also asks both to stop at the same later LSN, or
+//! they could miss each other indefinitely. `spans` handles a replacement: if `b` is replaced at LSN 150, the old `b`
+//! remains the input up to LSN 149.
 //!
-//! `Upstreams` (`upstream.rs`) has one `Upstream` in `all` for each input. Its `cursor` says how far the view has
-//! *consumed* that input, which means passed its changes to the operators. `awaited` is the last LSN at which all were
-//! asked to stop. The `Links` of the view name its inputs under the current definitions, and `link.since` is the first
-//! LSN at which one is the input. `kept` is the state that an upstream has published, and `kept.is_exact` is false in
-//! the middle of a step.
+//! `live/pass.rs` chooses the steps of the view from these answers. They come from the `window` of recent changes that
+//! each upstream publishes, whose `pieces_after(lsn)` fails if that LSN was skipped or is too old.
 
 use std::sync::Arc;
 

@@ -1,21 +1,18 @@
-//! The background task that carries erasures through to materialized views, changelog topics and sinks.
+//! The background task that removes the data of an erased person from materialized views and sinks, and reports when it
+//! is gone.
 //!
-//! An erasure removes records from their topics, but their values can remain in everything that was computed from them.
-//! Each member therefore repeats a *round*:
+//! An *erasure* removes records from their topics, but their values can remain in everything that was computed from
+//! them. For example, after customer 7 is erased from `orders`, the view `totals` still has that customer's sum, and
+//! its sink has copied it to another topic. Each member therefore repeats a *round*:
 //!
-//! 1. It surveys which tables and views can still contain erased records (`erasure/affected.rs`).
+//! 1. It finds the tables and views that can still contain erased records (the `Survey`). `totals` is `Outdated`.
 //! 2. It replaces such views by newly built ones (`erasure/rebuilds.rs`). Tables remove their rows themselves.
-//! 3. It tells sinks and changelogs which erasures they must handle (`erasure/outputs.rs`).
-//! 4. It reports for each *location*, such as one view or one sink, up to which erasure it is clean.
+//! 3. It tells sinks which erasures they must handle, once their input is `Clean` (`erasure/outputs.rs`).
+//! 4. It reports for each *location*, such as `view totals`, the LSN up to which all erasures are `done` there. An
+//!    erasure waits for these reports.
 //!
 //! Only the leader proposes the changes that a round finds necessary. Nothing here is stored. Each round derives the
-//! remaining work from the erasures and the definitions, so any leader can continue it.
-//!
-//! `Views` (`views.rs`) is the handle to all tables and views of this member, and `Inner` is the data behind it. A
-//! `Survey` has the result of step 1. The `condition` of a view is `Outdated` if it can contain erased records, `Kept`
-//! if the user has chosen to leave them there, and otherwise `Clean`. Its `done` is the LSN up to which it has no
-//! erased record. The *state* of a view is the directory with its data. A *follow-up* is a further erasure that records
-//! that a sink or a changelog has handled an earlier one. The *column cache* has columnar copies (*chunks*) of rows.
+//! remaining work from the erasures and the catalog, so any leader can continue it.
 
 mod affected;
 mod follow_ups;

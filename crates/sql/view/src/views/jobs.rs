@@ -1,16 +1,15 @@
-//! Starts and ends the job that maintains one table or view in the pool of threads. `follow.rs` calls this when the
-//! definitions change, and `temporary.rs` for a subscription.
+//! Starts and ends the job that keeps one table or view current. `follow.rs` calls this when the catalog changes, and
+//! `temporary.rs` when a subscription needs a view of its own.
 //!
-//! A new job first waits for the job that has last used its directory, so a state never has two writers. A relation
-//! that cannot be planned gets no job, but still gets a handle, through which queries learn why it is stalled.
+//! For example, after `CREATE MATERIALIZED VIEW totals`, `shared` creates the `SharedView` through which queries will
+//! read it. `run` then collects all that the job needs in a `RunContext`, and spawns a `Runner` in the pool of threads.
+//! After `DROP`, `end` stops that job and deletes its directory. A relation whose query cannot be planned gets no job.
+//! `stalled` still gives it a `SharedView`, through which queries learn the reason.
 //!
-//! The `SharedView` of a relation is what its job shares with readers. An `Account` attributes memory to the relation,
-//! and can interrupt its functions. `StateStart` says when its state was created, and which job has used it before.
+//! A new job first waits for the job that has last used its directory, so the stored state never has two writers.
 //!
-//! `Inner` (`views.rs`) is the data that all tables and views of this member share, such as the `pool`, the `memory`
-//! budget and the client of the log (`shard`). It keeps one `Running` for each relation. The *state* of a relation is
-//! its directory `dir`. A *stalled* relation does not advance, and its queries fail. `Runner` (`runner.rs`) is the body
-//! of the job, and `RunContext` has all that it needs.
+//! The methods belong to `Inner`, which has what all relations of this member share, such as the `pool`, the `memory`
+//! budget and the client of the log (`shard`).
 
 use std::path::PathBuf;
 use std::sync::Arc;

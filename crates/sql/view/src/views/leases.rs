@@ -1,18 +1,13 @@
-//! Chooses the members that may run a sink, a changelog or the watermark of a table.
+//! Chooses the members of a cluster that may run a sink, write the changes of a view to a topic, or advance the
+//! watermark of a table.
 //!
-//! Each of these must run on one member at a time, which holds its *lease*. By default, that is the leader. If the
-//! definition is placed on certain members, the candidates are those among them that can read its input now. A member
-//! that cannot reach the target of a sink can also be avoided. `LeaseKeeper` then takes and renews the leases for which
-//! this member is a candidate.
+//! Such work must run on one member at a time, which holds its *lease*. By default, that is the leader. But the option
+//! `members` can place a definition on other members, and a member can be unable to reach the target of a sink.
 //!
-//! `Location::wanted` has the members on which a definition is placed, and `readable` those that can read its input
-//! now. A member's `Ability` is the result of its last check of a sink's target. A *standby* is a member in a second
-//! region, and cannot hold a lease.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A definition is *placed* if the option `members`, which names a *label* of members, limits
-//! where it is kept. A *changelog* writes the changes of a view to a topic. A *switchover* exchanges the roles of the
-//! two regions.
+//! For example, a sink is placed on the members 2 and 3 (`wanted`), and only member 3 can read its view now
+//! (`readable`). Member 3 is then the candidate. A member that is `Avoided` after a check of the sink's target is
+//! passed over if another candidate is able to reach it. `poll_leases` passes the candidates to `LeaseKeeper`, which
+//! takes and renews the leases for which this member is one.
 
 use std::collections::BTreeMap;
 

@@ -1,21 +1,14 @@
-//! Starts all tables and views when the SQL process starts, and stops them when it ends.
+//! Starts all materialized views and tables with a key when the SQL process starts, and stops them when it ends.
 //!
-//! `Views::start` also starts one background task. It follows changes of the definitions and of the placement, advances
-//! watermarks, carries out erasures, and keeps the column cache current. `Views::close` lets each relation take a last
-//! checkpoint, so that the next start has nothing to repeat.
+//! Each of them has a job that keeps it current, and a directory with its stored state. `Views::start` creates the
+//! threads and the memory budget that they share, starts a job for each relation in the catalog, and deletes the
+//! directories that belong to none. `Views::close` lets each job store its state, and waits for it. For example, a view
+//! that is closed at LSN 500 continues at LSN 500 after the restart, whereas after a crash it repeats everything since
+//! its last checkpoint.
 //!
-//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
-//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
-//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
-//! readers (`shared`). `set.replaced` has the views that were just replaced, and stay readable for `REPLACED_KEPT`.
-//! `set.temporary` has the views of single subscriptions, and `set.ending` the remaining jobs. A `draft` of `None`
-//! makes a `Views` show the committed definitions, and not those of an open transaction.
-//!
-//! A *checkpoint* writes the state of a relation to its directory. The *placement* says which members of a cluster keep
-//! each relation, and `moves` carries out its changes. A *watermark* is the event time up to which a table assumes that
-//! all records have arrived; only the member with the table's *lease* advances it. An *erasure* removes a person's
-//! records from everything that was computed from them. A *handover* is the stored difference between the old and the
-//! new input of a sink. The *column cache* has columnar copies of rows for scans.
+//! `start` also spawns one background task with five loops. They start and stop jobs when the catalog changes
+//! (`follow`), advance the watermarks of tables, carry out erasures, keep the column cache current, and move relations
+//! between the members of a cluster.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;

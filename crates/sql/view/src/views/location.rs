@@ -1,19 +1,14 @@
-//! Finds the members of a cluster that have a table or view now.
+//! Finds the members of a cluster on which a table or view can be read now.
 //!
-//! The *placement* says where a relation should be. A member can still be building it, be behind, or be down. So each
-//! member sends a report about its relations to the others, and this file both writes that report and evaluates those
-//! of the others. Sessions use the answer to forward a query, and sinks to choose the member on which they run.
+//! The *placement* says only where a relation should be. A member can still be building it, be behind, or be down. So
+//! each member sends the others a report about its relations, in which each is named by its directory (its *state*).
+//! This file writes that report (`reports`), and evaluates those of the others.
 //!
-//! A report names each relation by its *state*, which is the name of its directory, and has its `Presence` on that
-//! member: `Arriving` while it is built or catches up, then `Kept`. An unwanted one is `Leaving` while it still serves
-//! queries, then `HandedOver` until its scans have ended, and finally `Elsewhere`.
+//! For example, `totals` is placed on the members 2 and 3, and member 3 is still building it. On member 1, `location`
+//! returns both as `wanted`, but only member 2 as `readable`. A session forwards its query there. Sinks use the same
+//! answer to choose the member on which they run.
 //!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. Its `inner.running` has the running relations, and `follow_definitions` waits until they
-//! match the current definitions. `SharedView` (`shared.rs`) is what the job of one table or view shares with its
-//! readers. A member is *in sync* if its log keeps up with the leader's. A relation is *stalled* if an error has
-//! stopped it, and *irreplaceable* if the log may be unable to produce its state again. A *dump* is the export of all
-//! states for a backup.
+//! Backups and erasures also ask here whether this member, or a majority of the voters, has a relation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

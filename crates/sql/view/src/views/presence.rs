@@ -1,16 +1,15 @@
-//! Decides the *presence* of each table and view on this member, after the definitions or the placement have changed.
+//! Decides for each table and view whether this member of the cluster runs it, is receiving it, or is giving it up.
+//! That is its `Presence`. `follow.rs` asks for it after the catalog or the placement has changed.
 //!
-//! The placement says which members should have a relation. A wanted one is `Kept`, or `Arriving` while this member has
-//! yet to catch up with the others. An unwanted one that still has a state here is `Leaving`, and keeps running until
-//! `moves.rs` has handed it over and released it. Any other is `Elsewhere`. A relation also stays for as long as a view
-//! on this member reads it.
+//! The *placement* says which members should have a relation. A member cannot follow it at once, because a new copy
+//! needs time to catch up, and the old one must answer queries until then.
 //!
-//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
-//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
-//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
-//! readers (`shared`). `started` is the LSN that was applied when this process started. `state_of` returns the name of
-//! a relation's directory, and `with_inputs` adds all relations that the given ones read. Only a relation that has got
-//! a job has a memory `account`.
+//! For example, the view `totals` is moved from member 1 to member 2. On member 2, it is `Arriving`, and later `Kept`.
+//! On member 1, it is `Leaving` and keeps running, until `moves.rs` has handed it over and lists it in `released`. It
+//! is then `Elsewhere`, as on all other members. A relation also stays for as long as a view on this member reads it.
+//!
+//! `Inner` has the `running` relations of this member. They are matched with the catalog by their *state*, which is the
+//! name of their directory, because a rename does not change that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

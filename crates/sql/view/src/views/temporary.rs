@@ -1,13 +1,10 @@
 //! Starts a *temporary view*: a materialized view that has no definition in the log, and exists only on this member.
 //!
-//! A session uses one for a subscription whose query must be maintained like a view. It runs like any other view, but
-//! can include the row policies of its subscriber. It is removed with its files when the subscription ends.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. Its `inner.running` is the set of running relations, `inner.shared` creates what a view
-//! shares with its readers, and `inner.run` starts its job. The *links* of a view name the tables and views that it
-//! reads (its *upstreams*). One is *elsewhere* if only other members keep it. With `skips_errors`, the view omits the
-//! rows for which its query fails.
+//! For example, a client subscribes to `SELECT shop, count(*) FROM orders GROUP BY shop`. That result must be updated
+//! with each write, like a view, but is needed only while the client is connected. So the session calls `temporary_in`,
+//! which plans the query with the row policies of the subscriber. It then connects the view to the tables and views
+//! that it reads (its `upstreams`), and starts the same kind of job as for any other view. When the returned value is
+//! dropped, the job ends and its files are removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

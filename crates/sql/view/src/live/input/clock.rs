@@ -1,14 +1,13 @@
 //! Gives a view the times on which its result depends: the clock of the log, and the watermarks of its tables.
 //!
 //! In a view, `now()` is the time of the log, so that all members compute the same result. That clock advances only
-//! with new entries. If a row is due to enter or leave the result while the log is idle, the view proposes a `Tick`,
-//! which is a command that only advances the clock.
+//! with new entries. For example, with `WHERE time > now() - interval '1 hour'`, a row from 12:00 must leave the result
+//! at 13:00, but it would stay if nothing is written then. So at 13:00, `request_tick` proposes a `Tick`, which is a
+//! command that only advances the clock. The local clock only decides when to propose it, and never affects a result.
 //!
-//! The local clock only decides when to propose a tick. It never affects a result.
-//!
-//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view. A *watermark* is the time
-//! up to which a table assumes that all its rows have arrived. `compiled.watermarks` lists those that the plan uses.
-//! The log forgets old watermarks, but a sink stores those at the ends of its batches. `marks.watermark_at` uses both.
+//! A *watermark* is the event time up to which a table assumes that all its rows have arrived, and closes time windows.
+//! `watermarks_at` gives `live/advance.rs` those of one LSN. The log forgets old watermarks, so it also uses those that
+//! a sink has stored for the ends of its batches (`sink_marks`).
 
 use std::time::{Duration, Instant};
 

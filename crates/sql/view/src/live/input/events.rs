@@ -1,22 +1,21 @@
 //! Decides which events a view of `events()` gives to its operators.
 //!
-//! The deletion of a stream, or a limit such as `$maxCount`, hides some of its events. For each such stream, the view
-//! has an *entry* with the range of versions that its operators contain. This file omits new events outside that range,
-//! marks the streams that must be checked at the end of the step, and reads earlier events again so that they can be
-//! retracted. It also reports the events that cannot be retracted, because their records are gone.
+//! The deletion of a stream, or a limit such as `$maxCount`, hides some of its events, and a view must then take
+//! exactly those out of its result that it has put in. For each such stream, the view therefore has an *entry*
+//! (`Contained`) with the range of versions that its operators contain, and the time at which the stream is `due` for a
+//! check.
 //!
-//! `live/hidden_events.rs` describes the whole procedure.
+//! For example, `order-1` has the versions 0 to 9, and gets `$maxCount = 5`. `add_rows` sees that metadata event among
+//! the new records, and creates an entry that is due now. At the end of that update (*step*), `live/hidden_events.rs`
+//! checks the stream. `wanted_versions` tells it that 5 to 9 remain, and `add_earlier_events` retracts the others with
+//! the weight -1. `add_rows` also omits any new event that is outside the range of its stream.
 //!
-//! `VisibleEvents` is what the stream index says about a stream: its visible `versions`, and with `$maxAge` the
-//! `oldest` timestamp that is still visible. A *scavenge* removes the records of hidden events. `context.origin.lsn` is
-//! the LSN at which the state of the view was created, and `phase.was_exact()` means that its first build is complete.
+//! A retraction needs the record of the event. If retention, compaction or an erasure has removed or changed it, the
+//! view reports that and continues. If a *scavenge*, which removes hidden events from disk, has not waited for the
+//! view, the view cannot continue with its state.
 //!
-//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
-//! how far it has read them (its `position`). Its field `contained` stores the entries, and is `None` if the view never
-//! retracts events. An entry that is `due` `NOW` is checked in this step, and `Contained::ALL` stands for a stream
-//! without one. `initially_hidden` finds the events that were hidden when the view was created. A *step* takes the view
-//! to a later LSN, and `StepBuffer` collects its input. `topic_history` has the LSNs at which a topic was last trimmed,
-//! compacted and scavenged. `report_unread` lists a loss among the errors of the view, which continues.
+//! The methods belong to `LiveInput`, which reads the topics of one open view. Its field `contained` stores the
+//! entries, and is `None` if the view never retracts events.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,20 +1,17 @@
-//! Decodes the records of a table that a migration has changed since the view was created. The operators still expect
-//! the columns and types of that time. A *successor* is a new column that has taken the name of a dropped one.
+//! Lets a view continue to read the records of a table whose columns have changed since the view was created.
 //!
-//! `FOR SYSTEM_TIME AS OF` reads each record of a captured table (one that a source copies from another database) as
-//! one version of a row. Suppose that the column `price` is replaced by another. Old records have only the first
-//! column, and new ones only its successor. The view takes the first one from each record that has it, so a version has
-//! the same value on every member and in every later build.
+//! The operators of the view still expect the columns and types of that time. So `follow_migrations`, which
+//! `live/pass.rs` calls before the view advances, gives each input a decoder for the present table, and
+//! `with_planned_types` converts the decoded values to the expected types.
 //!
-//! The replacement itself writes no record. If the last record of a row has different values in the two columns, the view
-//! would therefore keep the old price as the current one. It checks that once for each successor, and stalls if so.
+//! The hard case is a view that uses `FOR SYSTEM_TIME AS OF`, and so reads each record of a table as one version of a
+//! row. Suppose that the table is copied from PostgreSQL, where the column `price` is replaced by a new one with that
+//! name, its *successor*. Old records have only the first column, and new ones only the successor. The view takes the
+//! first one from each record that has it, so a version has the same value on every member and in every later build.
 //!
-//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
-//! how far it has read them (its `position`). Each of its `InputRelation` values has the `relation` as it was planned,
-//! and a `decoder`. After a migration, `migrated` has the `table` to decode instead, and its `successors`, each with
-//! the index of the column that it replaces. `checked_successors` has the ids that have passed the check, and is stored
-//! with the view. `RunError::Stalled` stops a view permanently, whereas `Blocked` is retried. A temporary view belongs
-//! to a subscription.
+//! The replacement itself writes no record. If the last record of a row has the old price 10 and the new price 12, the
+//! view would therefore keep 10 as the current one. `check_successors` reads the topic once for each successor to find
+//! such a row, and stops the view with an error if there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -26,21 +26,12 @@
 //! retention removes the offsets below 800. Continuing would make the count too low by 300, so `unreadable` returns
 //! `RunError::InputLost`, and the runner looks for a member that has read them.
 //!
-//! Terms in the code:
-//! - A *cut* has the end of each partition at one LSN. A *scavenge* removes the records of deleted events.
-//! - `phase.was_exact()` means that the relation has completed its build, so clients can have read it.
-//! - `origin.lsn` is the LSN at which its state was first created. `complete_at` is a later LSN at which the log was
-//!   found to still produce that state.
-//! - `topic_history` has the LSNs at which a topic was last `trimmed` and `compacted`. A loss concerns the view only if
-//!   it is later than those two.
+//! To tell these cases apart, the code compares the LSN at which a topic last lost records (`topic_history`) with that
+//! at which the relation's state was created (`origin.lsn`), or its input was last found complete (`complete_at`).
+//! `phase.was_exact()` means that the build has finished, so clients can have read the result.
 //!
-//! This file extends `LiveInput` (`live/input.rs`), the input side of an open table or view, which knows its topics and
-//! how far it has read them (its `position`). `NewRecords` is one read of a partition, from one cut to another.
-//! `context.others()` has the reports of the other members, and `most_complete` picks the state that has missed the least.
-//! `opened_at` is the last LSN that an earlier process can have read. A new `view_history` tells the readers of the
-//! view that its changes do not continue the ones that they have received. A view `has_outbox` if it belongs to a sink
-//! that appends. `RunError::Incomplete` makes the runner copy the state of the named member, and `RestartBackfill`
-//! makes it build the view again.
+//! The methods belong to `LiveInput`, which reads the topics of one open table or view. `live/advance.rs` calls them
+//! while it reads, and the job of the relation acts on the `RunError` that they return.
 
 use daybook_handle::{MissedOffsets, PartitionCut, QueryError, ViewReport, VisibleError};
 use daybook_table::Rejected;

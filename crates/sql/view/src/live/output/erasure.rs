@@ -1,18 +1,18 @@
-//! Removes erased rows from everything that a table publishes: its rows, indexes, recent changes, rejected records and
-//! files in the column cache.
+//! Removes the rows of an erased person from everything that a table shows to its readers.
 //!
-//! `erase` makes the rows invisible at all LSNs at once. The other methods serve the slower removal of their bytes from
-//! the files, whose stages are in `live/erasure.rs`. A scan that began before the erasure can still return the rows. It
-//! is recognized by its codec, because the table gets a new one with each erasure.
+//! Deleting such a row is not enough. It would still be in the recent changes (`window`), from which queries read
+//! earlier LSNs, in the list of rejected records, and in the files of the column cache (`chunks`).
 //!
-//! `identity.erased` is the last erasure that the rows reflect, and `identity.cleaned` the last one whose bytes have
-//! left the files. `window` has the recent changes. `identity.history` is the id of their sequence; a new id tells
-//! views, sinks and subscriptions that they cannot continue.
+//! For example, customer 7 is erased at LSN 200. `erase` makes that row invisible at all LSNs at once, and sets
+//! `identity.erased` to 200. It also gives the table's sequence of changes a new id (`history`), which tells views,
+//! sinks and subscriptions that they cannot continue. The other methods serve the slower removal of the bytes from the
+//! files, after which `note_cleaned` sets `identity.cleaned` to 200. `live/erasure.rs` calls them in that order.
 //!
-//! This file extends `LiveOutput` (`live/output.rs`), which applies changes to what readers see. `read()` and `write()`
-//! lock that state, which the code calls `kept`. `apply` changes its rows and indexes, clears `is_exact` so that nobody
-//! reads it, and returns the write lock. `frozen` has read-only copies of earlier states. The *codec* encodes rows, and
-//! a *storage key* is the encoded key of a row. `RunError::Rewrite` makes the table build a new copy of its store.
+//! A scan that began before the erasure can still return the row. Each scan holds the `codec` that decodes the rows,
+//! and the table gets a new one with each erasure, so the references to an old codec show whether such a scan is
+//! running.
+//!
+//! The methods belong to `LiveOutput`, whose `read()` and `write()` lock the published state of the table.
 
 use std::sync::Arc;
 

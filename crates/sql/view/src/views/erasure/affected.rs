@@ -1,19 +1,16 @@
-//! Finds the tables and views whose state can contain erased records. The resulting `Survey` is the basis of each round
-//! of `views/erasure.rs`, and of the plan that a user sees before an erasure.
+//! Finds the tables and views that can still contain the records of an erased person.
 //!
-//! No rows are read for this. A view is *outdated* if one of its topics had an erasure after its state was created, or
-//! if it has read a view that was outdated. For example, a view from LSN 100 is outdated by an erasure at LSN 150,
-//! until a state from after LSN 150 replaces it. A table records which erasures it has applied.
+//! An *erasure* removes records from topics, but a view has their values in its sums and joins, where they cannot be
+//! searched for. So this file reads no rows, and compares LSNs instead. A view is *outdated* if one of its topics had
+//! an erasure after its stored state was created, or if it has read a view that was outdated. A table records itself
+//! which erasures it has applied.
 //!
-//! A view has a *state*, with a name and the LSN of its creation (`origin`). A *replacement* is a new state that is
-//! being built under a temporary name. A topic is *derived* if a changelog or a sink writes it from other topics. A
-//! *location* is one line in the report of an erasure, such as one view.
+//! For example, `totals` was built at LSN 100, and its topic has an erasure at LSN 150. It is `Outdated`, and so is a
+//! view that reads it. When a build from LSN 160 has replaced it, it is `Clean`.
 //!
-//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. `Views`
-//! (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is its
-//! client of the log. Its `inner.running` has the running relations with their plans. The `Binding` that is stored with
-//! a view names its state, and `results()` lists the materialized views that it reads. A table's `identity` has the
-//! last erasure that has left its rows (`erased`) and its files (`cleaned`).
+//! `Views::survey` returns this verdict for all relations of this member, together with the catalog and the erasures
+//! from which it was made. `views/erasure.rs` decides from that `Survey` what to build again, and `plan.rs` uses it to
+//! show the effects of an erasure in advance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

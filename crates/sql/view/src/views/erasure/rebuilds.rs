@@ -1,20 +1,16 @@
-//! Replaces the materialized views that can contain erased records (the *outdated* views).
+//! Replaces the materialized views that can contain the records of an erased person (the *outdated* views).
 //!
 //! The effect of one record cannot be found in the state of arbitrary operators, so the view is built again from the
-//! remaining records. Each round of `views/erasure.rs` proposes the next step: first the creation of a replacement
-//! under a temporary name, and, when that has caught up on all members, the switch to it. The old view serves reads
-//! until then.
+//! remaining records. The old view serves reads until then.
+//!
+//! For example, `totals` is outdated. `views/erasure.rs` calls `rebuild_outdated` repeatedly, with a `Survey` that has
+//! the present condition of all views. The first call prepares the change that creates `totals (erasure)` with the same
+//! query. Later calls return only the reason for waiting, until that replacement has caught up on all members. The next
+//! call prepares the change that switches `totals` to it. Each change lists the versions of the definitions on which it
+//! relies (`expected`), so the log refuses it if a user has altered one meanwhile.
 //!
 //! Outdated views that read each other form a *group*. They are built together and switch in one entry, so that no new
 //! state reads an old one.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
-//! erasures, and the tables and views of this member. The `condition` of a view is `Outdated` if it can contain erased
-//! records, `Kept` if the user has chosen to leave them there, and otherwise `Clean`. Its `inputs` are `None` if it has
-//! no plan, and `last` is the last erasure of its topics. A `Draft` collects changes of the definitions on a copy.
-//! `expected` lists the versions of the definitions on which a proposal relies, so the log refuses it if one has
-//! changed. A view is `Elsewhere` if only other members keep it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

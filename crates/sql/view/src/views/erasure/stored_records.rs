@@ -1,15 +1,14 @@
-//! Searches stored tables for records that an erasure selects, and that retention has already removed from their topic.
+//! Searches tables for the records that an erasure is to remove, but that retention has already removed from their
+//! topic.
 //!
-//! A table with a key keeps the last record of each key even then. The plan of an erasure counts and checks the
-//! selected records before anything is removed, and would miss these if it read only the log.
+//! An *erasure* removes records, usually those of one person. Before it is proposed, its plan counts and checks the
+//! records that its `ErasureRule` selects in a topic. But a table with a key keeps the last record of each key even
+//! after that record has expired.
 //!
-//! A *rule* is the part of an erasure for one topic. Its *selectors* choose records, for example by key or offset. It
-//! removes them, or sets its `fields` in them to null. The `Survey` lists all tables and views of this member.
-//!
-//! `Survey` is defined in `affected.rs`. `Views` (`views.rs`) is the handle to all tables with a key and materialized
-//! views of this member, and `shard()` is its client of the log. A table's `SharedView` is what its job shares with
-//! other threads, and its `kept` is `None` while the table is not open. `LastRecords` has the last record of each key.
-//! A table is *elsewhere* if only other members keep it.
+//! For example, the only record of customer 7 had the offset 40, and the partition now begins at offset 100. A search
+//! of the log would find nothing, although the table still has the row. `stored_matches` reads the records that the
+//! table stores (`LastRecords`), and counts the selected ones below offset 100. It is a method of `Survey`, which lists
+//! the tables of this member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

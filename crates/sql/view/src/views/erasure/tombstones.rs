@@ -1,17 +1,14 @@
-//! Removes the tombstones that remain in the topic of a changelog or a sink after an erasure.
+//! Removes the tombstones that remain in a topic to which a view or a sink writes, after the data of a person was
+//! erased from its input.
 //!
-//! After an erasure, such a topic gets a tombstone for each row that is gone, and a *follow-up* (a second erasure)
-//! removes its earlier values. But the key of a tombstone can itself have the erased data, because it can be a whole
-//! row. So a third erasure removes the tombstones.
+//! For example, a view writes its changes to a topic, with an email address as the key. After the erasure, the topic
+//! gets a tombstone for the row that is gone, and a second erasure (a *follow-up*) removes its earlier values. But the
+//! key of the tombstone is still that address. So `remove_tombstones` prepares a third erasure, which removes the
+//! tombstones before the offsets at which the follow-up has ended.
 //!
 //! Consumers first get `delete.retention.ms` to read them, as with compaction. Compaction alone is not enough, because
-//! it does not reach the end of an idle topic.
-//!
-//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. Its
-//! *rule* for a topic applies to the offsets before `ends`. A *changelog* writes each change of a view to a topic.
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
-//! erasures, and the tables and views of this member.
+//! it does not reach the end of an idle topic. `views/erasure.rs` calls this repeatedly, with a `Survey` that has the
+//! present erasures and topics.
 
 use std::collections::BTreeSet;
 
