@@ -1,18 +1,15 @@
-//! Checks and adapts the sinks whose input a `Draft` replaces or renames. A draft has the changes of a transaction to
-//! definitions, before they are proposed to the log.
+//! Checks and adapts the sinks whose input a transaction replaces or renames.
 //!
 //! A sink has already written to another system, so some changes that are harmless for a view are not for a sink. The
-//! draft is refused if a sink would lose its key, or would begin to send a table that it excludes. If a sink appends
-//! rows, all views between it and the changed relation get new states, because its target cannot remove a row.
+//! transaction is refused if a sink would lose its key, or would begin to send a table that it excludes.
 //!
-//! A sink that appends has a materialized view of its own (`outbox_of`). The *state* of a view is its stored rows and
-//! operators. `state_of` returns its name, or `None` if the draft has decided to build a new one. `Draft::base` has the
-//! definitions before the draft, and `Draft::definitions` those after it.
+//! A sink that only appends needs more. Suppose that it appends the rows of `report`, which reads `totals`, and that
+//! `totals` is replaced. Normally `report` would apply the difference between the two results, which can remove rows.
+//! The target cannot remove a row, so `rebuild_appended_views` gives `report` and the sink's own view (`outbox_of`) new
+//! *states*: they are built again, and the sink takes only the rows that later input adds.
 //!
-//! This file extends `Draft` (`draft.rs`). A materialized view has a *binding*, which records its state and its inputs;
-//! `Binding::results` names the materialized views among them. `rebind` plans a view again, and `update_dependents`
-//! does that for the users of all changed names. `store` gives a definition a new text and a new list of the names that
-//! it `uses`.
+//! The methods belong to `Draft`, which has the catalog before the transaction in `base`, and with its changes in
+//! `definitions`. There, `state_of` returns `None` for a view that gets a new state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,17 +1,13 @@
-//! Lets a sink continue without sending all rows again after its input was replaced.
+//! Lets a sink continue without sending all rows again after the view that it reads was replaced.
 //!
-//! The position of the sink is then an LSN in the old relation, whose changes the new one does not have. A *handover*
-//! (`handover.rs`) has the remaining changes of the old relation, and the difference between the two. These methods
-//! make `KeyedView` return the handover's changes first, and then those of the new relation.
+//! A sink copies a table or view to another system, and reads its changes through a `KeyedView`. After a replacement,
+//! the position of the sink is an LSN in the old view, whose changes the new one does not have. A *handover*
+//! (`handover.rs`) stores the remaining changes of the old view, and the difference between the two.
 //!
-//! A `Piece` is one change, or a part of a large one. `subject.at` is the LSN of the switch. `common_columns` is set if
-//! the two relations have different columns; only those were then compared.
-//!
-//! `KeyedView` (`keyed_view.rs`) gives a sink the changed keys of a table or view, and the rows of those keys. Its
-//! `view` is the handle of that relation, and `keys` has the columns of the sink's key. `continues_earlier_input` is
-//! true while its position is in the old relation. It returns all steps before `successors_from` as one. An *identity*
-//! is a hash that the sink stores with its position, to notice that its input now has other rows. `summary.end` is the
-//! LSN at which the changes of the handover end.
+//! For example, the sink has committed LSN 90, and the view is replaced at LSN 100 (`subject.at`).
+//! `continue_earlier_input` checks that the handover is ready and has the columns of the sink's key. `earlier_changes`
+//! then returns the changes after LSN 90 from the handover, as a list of `Piece` values, and `rows_of_piece` loads
+//! their rows. `keyed_view.rs` continues with the changes of the new view from the LSN at which those end.
 
 use std::sync::Arc;
 

@@ -1,23 +1,16 @@
 //! Finds the rows that a sink must *park* (set aside and report) instead of sending them, because they would be wrong.
 //!
-//! If a value does not fit its column, a table keeps the row with a *placeholder* such as NULL. Such a row is *unfit*,
-//! and must not reach a target. A view computes with the placeholders, so the result rows that they affect can be
-//! wrong, and also missing. The sink of a view can therefore continue only if it knows the keys of those rows. The same
-//! holds for the rows that the failing rows of another view affect.
+//! If a value does not fit its column, a table keeps the row with a placeholder such as NULL. Such a row is *unfit*,
+//! and must not reach the target of the sink. A view computes with the placeholders, so the result rows that they
+//! affect can be wrong or missing. The same holds if the query of an input view raises an error for a row.
 //!
-//! The relation describes wrong rows by *periods*. Each has some known values, such as `shop = 7`, and the range of
-//! LSNs in which the rows with those values were wrong. A *failing row* is one for which the query of a view raises an
-//! error.
+//! The relation describes its wrong rows by *periods*, such as "the rows with `shop = 7`, from LSN 100 until LSN 120".
+//! If the key of the sink is `shop`, `unfit_rows` parks that key in a batch at LSN 110. When the sink passes LSN 120,
+//! `unfit_keys` returns the key again, so that its correct row is sent. If a period of a view does not give the whole
+//! key, the sink cannot know what to park, and `check_failure` stops it.
 //!
-//! `KeyedView` (`keyed_view.rs`) gives a sink the changed keys of a table or view, and the rows of those keys. Its
-//! `view` is the handle of that relation, and `keys` has the columns of the sink's key. `KeyRows` is the result of a
-//! lookup: one row for each key, with the count 0 if the key has none. A *changelog* is the sink that writes each
-//! change of a view to a topic.
-//!
-//! `failure_periods(lsns, only_new, None)` returns the periods that overlap `lsns`, where `None` stands for all
-//! columns. With `only_new`, it omits the current periods that began earlier. `unfit_periods` does the same for a
-//! table, and also names the column. `period.rows.key(columns)` encodes the known values of these columns, and is
-//! `None` if one is unknown.
+//! The methods belong to `KeyedView`, through which a sink reads the changed keys of a table or view, and their rows
+//! (`KeyRows`).
 
 use std::collections::BTreeMap;
 

@@ -1,18 +1,16 @@
 //! Answers the questions that a session has about running views when it replaces or drops one.
 //!
-//! Before the change, it must know whether a new build would lose data, because the log no longer has all input of the
-//! view. While the replacement is built under a temporary name, it must know whether another member is still building
-//! it or has failed, and whether a sink must first deliver a batch. This file also creates the planner that knows the
-//! running views.
+//! For example, `CREATE OR REPLACE MATERIALIZED VIEW totals` builds the new query under a temporary name, and then
+//! discards the stored rows of the old view. The session must know:
 //!
-//! The *state* of a view is its stored data, and the reports of other members name the view by its directory. A view is
-//! *elsewhere* if only other members keep it. It has *failing rows* if its query raises an error for some input rows.
+//! 1. Would that lose data, because retention has removed records that the old view has counted (`rebuild_loss`)?
+//! 2. Is a member still building the new view (`building_member`), or has it failed on the members that keep it
+//!    (`failure_elsewhere`)?
+//! 3. Must a sink first send more rows of the old view (`awaits_sink`)?
 //!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. Its `inner.running` has one entry in `views` for each relation, with its plan, its directory
-//! `dir`, and what it shares with readers. `other_copies` returns the reports of the other members that keep a state.
-//! The `Binding` of a view is stored with its statement, and fixes what its names mean. Its `ViewOrigin` has the topics
-//! from which it is computed, and the LSN at which its state was created. A row is *final* if it can no longer change.
+//! These are methods of `Views`, which has the `running` tables and views of this member. For other members, the
+//! answers come from their reports, which name a view by its directory (its *state*). This file also creates the
+//! planner that knows the columns of the running views.
 
 use std::sync::Arc;
 
