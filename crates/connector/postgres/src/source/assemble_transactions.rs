@@ -272,6 +272,9 @@ impl Assembly {
         // A change of a table with `INHERITS` also goes to its parents. For a parent itself, nothing remains to do.
         // Below, the `key_type` `'O'` means that the message declares its old row as whole.
         let is_taken = self.take_for_parents(&mut change, lsn)?;
+        if let M::Insert { relation_id, .. } | M::Update { relation_id, .. } | M::Delete { relation_id, .. } = *change {
+            self.stop_if_partition_is_excluded(relation_id)?;
+        }
         match *change {
             _ if is_taken => {}
             M::Begin { final_lsn, timestamp, xid } => {

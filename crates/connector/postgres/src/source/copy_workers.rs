@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::source::CaptureError;
 use crate::source::assemble_transactions::{Assembly, STEP_BYTES};
 use crate::source::capture::now_us;
-use crate::source::catalog::CatalogTable;
+use crate::source::catalog::{self, CatalogTable};
 use crate::source::connection::{Connection, Purpose};
 use crate::source::copy_query::{Attempt, Request, Rows, WholeTable};
 use crate::source::dialect::ChangePosition;
@@ -135,6 +135,10 @@ impl Copier {
         let now = Instant::now();
         let earlier = self.delayed.remove(&oid);
         let mut delay = Delay { until: now + WAIT_MAX, locked_since: None };
+        let attempt = match attempt {
+            Ok(Attempt::Read(_)) if may_have_excluded_rows(assembly, oid)? => Ok(Attempt::Altered),
+            other => other,
+        };
         match attempt {
             Ok(Attempt::Read(read)) => return Ok(Some(read)),
             Ok(Attempt::TooEarly) => self.not_before = delay.until,
@@ -283,6 +287,16 @@ impl Copier {
         }
         Ok(steps)
     }
+}
+
+/// Whether a query that has just read the table can have included an excluded partition or child, because one was
+/// attached after the last check of the catalog.
+fn may_have_excluded_rows(assembly: &mut Assembly, oid: u32) -> Result<bool, CaptureError> {
+    let has_members = assembly.tables.get(&oid).is_some_and(|table| table.is_partitioned || !table.children.is_empty());
+    if !has_members || !assembly.source.has_exclusions() {
+        return Ok(false);
+    }
+    Ok(!catalog::are_unchanged(&mut assembly.connection, &BTreeSet::from([oid]), &assembly.tables)?)
 }
 
 /// Tables with rows that are still to be read.

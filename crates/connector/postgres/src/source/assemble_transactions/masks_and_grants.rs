@@ -200,6 +200,22 @@ impl Assembly {
         self.stop_table(table.oid, error)
     }
 
+    /// Call it before each change of `root`. The stream reports the change of a partition as one of its root, but
+    /// describes the partition directly before its first change. The catalog does not suffice, because an excluded
+    /// partition can have been detached or dropped since.
+    pub(super) fn stop_if_partition_is_excluded(&mut self, root: u32) -> Result<(), CaptureError> {
+        let Some(oid) = self.last_described.filter(|oid| *oid != root) else { return Ok(()) };
+        let parent = self.tables.get(&root).filter(|table| table.is_partitioned && !self.is_stopped(root));
+        let (Some(parent), Some(partition)) = (parent, self.children.last_description(oid)) else { return Ok(()) };
+
+        let is_allowed = self.observed_name(oid).is_some_and(|name| self.source.names(&name));
+        if is_allowed || !self.source.excludes_member(&parent.name, &partition.name) {
+            return Ok(());
+        }
+        let error = self.source.excluded_member_error(&parent.name, &partition.name);
+        self.stop_table(root, error.into())
+    }
+
     fn obstacle(&self, table: &GrantedTable) -> Option<CaptureError> {
         table.missing_grant(&self.source).or_else(|| Some(self.source.withholding_obstacle(&table.facts)?.into()))
     }

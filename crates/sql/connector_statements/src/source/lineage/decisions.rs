@@ -30,6 +30,7 @@ impl Lineage {
         self.of(id, table).any(Followed::waits)
             || self.row_rules.was_excluded(id, table)
             || self.row_rules.bypassed_condition(id).is_some()
+            || self.row_rules.excluded_member(id).is_some()
     }
 
     /// Whether the source has applied this mask. The column can have been renamed or dropped since.
@@ -128,6 +129,10 @@ impl DatabaseSource {
             return Some(SqlError::invalid_parameter(what).with_hint(hint));
         }
 
+        if let Some(member) = self.lineage.row_rules.excluded_member(table.id) {
+            return Some(self.excluded_member_error(name, member));
+        }
+
         if let Some(origin) = self.lineage.row_rules.bypassed_condition(table.id) {
             let what = format!("{name} waits for a decision: it contains rows that the condition of {origin} hides");
             let hint = format!(
@@ -165,6 +170,16 @@ impl DatabaseSource {
         hint +=
             &format!("To omit the table: {exclude} To publish it as it is: ALTER SOURCE {source} ADD TABLE {name};");
         Some(SqlError::invalid_parameter(what).with_hint(hint))
+    }
+
+    /// The error for a captured table whose partition or child `member` is excluded.
+    pub fn excluded_member_error(&self, parent: &TableName, member: &TableName) -> SqlError {
+        let what = format!("{parent} waits for a decision: it contains the rows of the excluded table {member}");
+        SqlError::invalid_parameter(what).with_hint(format!(
+            "To keep these rows hidden, detach {member} in the database, or exclude {parent} too. To publish them, change \
+             exclude_tables so that it does not apply to {member}, or override a pattern: ALTER SOURCE {} ADD TABLE {member};",
+            quoted(&self.name)
+        ))
     }
 
     /// Describes what is withheld although the options do not name it.

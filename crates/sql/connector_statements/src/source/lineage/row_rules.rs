@@ -6,7 +6,8 @@
 //! new name. So a condition continues to apply to its table, and a table that was excluded waits for a decision.
 //!
 //! If a table with a condition is attached to a parent, its rows appear in that parent too. The condition could remove the
-//! other rows of the parent, so a parent without a condition of its own waits for a decision.
+//! other rows of the parent, so a parent without a condition of its own waits for a decision. Likewise, a captured
+//! table waits while an excluded table is its partition or child, or after the two have exchanged rows in MySQL.
 //!
 //! The *origin* of a condition is the table name for which the option `tables` has it. PostgreSQL has ids for its
 //! tables, so its rules follow the catalog (`observe`). MySQL has none, so its rules follow the statements that change
@@ -19,7 +20,7 @@
 //! `is_selected` if it is captured into a topic of its own. A `BoundCondition` ties the column names in a condition to
 //! the columns of one table, so that it survives their renames.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_text::quote_identifier;
 use serde::{Deserialize, Serialize};
@@ -54,6 +55,10 @@ struct FollowedRule {
     /// For a condition, the captured tables without a condition that contain one of `ids` as a partition or a child.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     open_parents: BTreeSet<u32>,
+    /// For an exclusion, the id of each captured table that has one of `ids` as a partition or a child, and the name of
+    /// that partition or child.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    contained_in: Vec<(u32, TableName)>,
     /// The other names that the tables of the rule have or had. The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Alias>,
@@ -102,6 +107,17 @@ impl DatabaseSource {
         BTreeSet::from_iter(conditions).into_iter().reduce(|all, next| format!("({all}) AND ({next})"))
     }
 
+    /// Whether `exclude_tables` hides the rows of a partition of `parent`, while that partition has the name `member`.
+    pub fn excludes_member(&self, parent: &TableName, member: &TableName) -> bool {
+        let mut rules = self.lineage.row_rules.0.iter().filter(|entry| entry.rule.excludes_members_of(parent));
+        rules.any(|entry| entry.applies_to_name(self, member))
+    }
+
+    /// Whether the option `exclude_tables` has any pattern.
+    pub fn has_exclusions(&self) -> bool {
+        !self.excluded.is_empty()
+    }
+
     fn written_filter(&self, name: &TableName) -> Option<&String> {
         self.selection(name).filter(|_| self.names(name))?.filter.as_ref()
     }
@@ -119,6 +135,12 @@ impl RowRules {
             Rule::Condition(origin) if entry.open_parents.contains(&id) => Some(origin),
             _ => None,
         })
+    }
+
+    /// An excluded partition or child whose rows the table `id` would publish.
+    pub fn excluded_member(&self, id: u32) -> Option<&TableName> {
+        let mut contained = self.0.iter().flat_map(|entry| &entry.contained_in);
+        contained.find(|(parent, _)| *parent == id).map(|(_, member)| member)
     }
 
     /// Whether the condition for `origin` has followed a table to another name.
@@ -152,6 +174,7 @@ impl RowRules {
             entry.follow_ids(source, catalog);
             entry.follow_names(source, catalog);
             entry.follow_columns(source, catalog);
+            entry.find_containing_tables(source, catalog);
             entry.forget_oldest();
         }
         self.find_open_parents(catalog);
@@ -180,6 +203,7 @@ impl RowRules {
             entry.ids.clear();
             entry.members.clear();
             entry.open_parents.clear();
+            entry.contained_in.clear();
             entry.bound.iter_mut().for_each(|bound| bound.id = 0);
             entry.aliases.iter_mut().for_each(|alias| alias.id = 0);
         }
@@ -202,6 +226,7 @@ impl RowRules {
                     ids: BTreeSet::new(),
                     members: BTreeSet::new(),
                     open_parents: BTreeSet::new(),
+                    contained_in: Vec::new(),
                     aliases: Vec::new(),
                     bound: Vec::new(),
                 });
@@ -217,6 +242,12 @@ impl Rule {
             // The temporary table of a migration tool replaces its original, which can be a captured table.
             Self::Exclusion(exclusion) => exclusion.matches(table) && !source.names(table) && !is_scratch(table),
         }
+    }
+
+    /// Whether this is an exclusion that also applies to the partitions and children of the captured table `parent`. If
+    /// its pattern matches `parent` itself, the user has overridden it for that table, which includes these.
+    fn excludes_members_of(&self, parent: &TableName) -> bool {
+        matches!(self, Self::Exclusion(exclusion) if !exclusion.matches(parent))
     }
 
     /// Whether the user has chosen to capture a table with this name, even if it was excluded before.
@@ -290,8 +321,23 @@ impl FollowedRule {
         }
     }
 
+    fn find_containing_tables(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        let mut found = BTreeMap::new();
+        for member in self.ids.iter().filter_map(|id| catalog.by_id.get(id)) {
+            for parent in catalog.ancestors(member.id).iter().filter_map(|id| catalog.by_id.get(id)) {
+                let is_captured = parent.is_selected || source.is_outbox(&parent.name);
+                if is_captured && self.rule.excludes_members_of(&parent.name) {
+                    found.entry(parent.id).or_insert_with(|| member.name.clone());
+                }
+            }
+        }
+        self.contained_in = Vec::from_iter(found);
+    }
+
     fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {
         match change {
+            NameChange::Exchange(one, other) if self.applies_to_name(source, one) => self.note_name(source, 0, other),
+            NameChange::Exchange(one, other) if self.applies_to_name(source, other) => self.note_name(source, 0, one),
             NameChange::Rename { from, to } => {
                 self.note_gone(|name| name == from);
                 if self.applies_to_name(source, from) || self.has_alias(0, to) {

@@ -340,6 +340,30 @@ fn an_excluded_table_waits_under_a_new_name() {
 }
 
 #[test]
+fn a_table_waits_while_it_contains_an_excluded_one() {
+    let apart = vec![table(1, "pay", "id"), child(1, table(2, "year", "id")), table(3, "tmp_a", "id")];
+    let attached = |name| [&apart[..2], &[child(2, table(3, name, "id"))]].concat();
+    let mut capture = Capture::new("tables = '*.*', exclude_tables = '*.tmp_*'", attached("tmp_a"));
+    capture.expect(attached("tmp_a"), &["stopped", "stopped", "id"]);
+    capture.expect(apart.clone(), &["id", "id", "id"]);
+    capture.expect(attached("month"), &["stopped", "stopped", "stopped"]);
+    capture.alter("ALTER SOURCE s ADD TABLE month");
+    capture.expect(attached("month"), &["id", "id", "id"]);
+
+    // The name of the parent overrides the pattern for its partitions too.
+    let family = vec![table(1, "tmp_pay", "id"), child(1, table(2, "tmp_pay_1", "id"))];
+    Capture::new("tables = 'tmp_pay', exclude_tables = '*.tmp_*'", family.clone()).expect(family, &["id", "id"]);
+}
+
+#[test]
+fn a_table_waits_after_an_exchange_with_an_excluded_one() {
+    let tables = vec![table(0, "pay", "id"), table(0, "hidden", "id")];
+    let mut capture = Capture::new("exclude_tables = 'public.hidden'", tables.clone());
+    capture.apply(&[NameChange::Exchange(name("pay"), name("hidden"))]);
+    capture.expect(tables, &["stopped", "id"]);
+}
+
+#[test]
 fn an_exclusion_follows_statements_but_not_the_copies_of_migration_tools() {
     let tables = vec![table(0, "pay", "id"), table(0, "users", "id")];
     let mut capture = Capture::new("exclude_tables = 'public.pay, *.*_new'", tables);

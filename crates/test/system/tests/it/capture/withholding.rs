@@ -107,3 +107,36 @@ async fn conditions_and_exclusions_follow_renames_and_partitions() {
     pair.expect("SELECT * FROM old", &["11|a"]).await;
     assert_nothing_is_revealed(&pair).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_stops_while_it_contains_an_excluded_one() {
+    let setup = "CREATE TABLE pay (id int PRIMARY KEY, note text) PARTITION BY LIST (id);
+        CREATE TABLE one PARTITION OF pay FOR VALUES IN (1); INSERT INTO pay VALUES (1, 'a');
+        CREATE TABLE tmp_two (id int PRIMARY KEY, note text); INSERT INTO tmp_two VALUES (2, 'hidden');
+        CREATE TABLE sales (id int PRIMARY KEY, note text); CREATE TABLE tmp_north (PRIMARY KEY (id)) INHERITS (sales);
+        INSERT INTO sales VALUES (1, 'a'); INSERT INTO tmp_north VALUES (2, 'hidden')";
+    let attach = "ALTER TABLE pay ATTACH PARTITION tmp_two DEFAULT";
+    let pair = Pair::start(setup, ", tables = '*.*', exclude_tables = '*.tmp_*'").await;
+    pair.expect(STOPPED, &["sales"]).await;
+    rows(&pair.there, "ALTER TABLE tmp_north NO INHERIT sales").await;
+    pair.expect(STOPPED, NONE).await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    pair.agree("SELECT * FROM sales").await;
+    pair.agree("SELECT * FROM pay").await;
+
+    // The catalog never shows this partition to the source.
+    let brief = "INSERT INTO pay VALUES (3, 'hidden'); ALTER TABLE pay DETACH PARTITION tmp_two";
+    rows(&pair.there, &format!("{attach}; {brief}; UPDATE pay SET note = 'b'")).await;
+    pair.agree("SELECT * FROM pay").await;
+    pair.expect(STOPPED, NONE).await;
+
+    rows(&pair.there, &format!("{attach}; INSERT INTO pay VALUES (4, 'hidden')")).await;
+    let reason = "public.pay waits for a decision: it contains the rows of the excluded table public.tmp_two";
+    pair.expect("SELECT reason FROM daybook.source_tables WHERE reason IS NOT NULL", &[reason]).await;
+
+    rows(&pair.there, "UPDATE tmp_two SET note = 'c'").await;
+    assert_nothing_is_revealed(&pair).await;
+    rows(&pair.here, "ALTER SOURCE shop ADD TABLE tmp_two").await;
+    pair.agree("SELECT * FROM pay").await;
+    pair.expect(STOPPED, NONE).await;
+}
