@@ -136,6 +136,24 @@ def test_an_erasure_does_not_miss_the_records_of_an_earlier_primary_key():
         assert_gone(app)
 
 
+def test_an_erasure_refuses_paths_that_would_leave_the_data():
+    with captured_people() as app:
+        app.migrate("UPDATE people SET name = NULL WHERE id = 2")
+        captured = ["erase", "--topic", "app.public.people", "--key", '{"id":2}', "--fields"]
+        for fields, remedy in [("$.name", "write $.before.name,$.after.name"), ("$.after.name", "erase $.before.name too"),
+                               ("$.before.name,$.after.name,$.after.agee", 'never had a column "agee"'),
+                               ("$.payload.before.name,$.payload.after.name", "has any of the fields")]:
+            assert remedy in app.run(*captured, fields, status=1).stderr, fields
+
+        app.run("topic", "create", "notes")
+        app.run("produce", "notes", "--key-separator", " ", input='1 {"name":"a"}\n2 {}\n')
+        notes = ["erase", "--topic", "notes", "--fields"]
+        assert "has any of the fields $.nmae" in app.run(*notes, "$.nmae", "--key", "1", status=1).stderr
+        # A field can be optional, and an erasure can be repeated.
+        for key in ("2", "1", "1"):
+            app.run(*notes, "$.name", "--key", key)
+
+
 def test_an_erasure_is_refused_while_the_database_has_the_data():
     with captured_people() as app:
         for table in ("people", "without_key"):

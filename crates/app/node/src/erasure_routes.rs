@@ -270,6 +270,7 @@ impl ErasureApi {
         let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, current_row, .. } =
             views.stored;
         plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
+        plan.check_fields().map_err(problem)?;
         self.check_captured_rows(&plan, current_row, assume_deleted)?;
 
         let effects = views.steps.iter().map(|(place, effect)| format!("{place}: {effect}")).collect();

@@ -24,15 +24,7 @@ pub struct NotJson;
 /// In an array, a step that is a number selects that element, and any other step applies to all elements. Case is
 /// ignored, because tables read a column from any spelling of its name.
 pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Bytes>, NotJson> {
-    let at = if value.first() == Some(&0) { SCHEMA_PREFIX_BYTES } else { 0 };
-    let mut scan = Scan { text: value, at, found: Vec::new() };
-    match scan.next_token() {
-        Some(b'{' | b'[' | b'n') if serde_json::from_slice::<IgnoredAny>(&value[at..]).is_ok() => {
-            scan.value(paths, 0)?
-        }
-        None if value.is_empty() => {}
-        _ => return Err(NotJson),
-    }
+    let scan = Scan::of(value, paths)?;
     if scan.found.is_empty() {
         return Ok(None);
     }
@@ -48,17 +40,38 @@ pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Byte
     Ok(Some(changed.into()))
 }
 
+/// Whether the JSON `value` has a field at one of the `paths`, even if it is null.
+pub fn has_any_field(value: &[u8], paths: &[&[String]]) -> bool {
+    Scan::of(value, paths).is_ok_and(|scan| scan.has_field)
+}
+
 /// Walks through valid JSON.
 struct Scan<'a> {
     text: &'a [u8],
     at: usize,
     /// The values to replace, ascending.
     found: Vec<Range<usize>>,
+    /// Whether a path has led to a value, which can be null.
+    has_field: bool,
 }
 
-impl Scan<'_> {
+impl<'a> Scan<'a> {
+    fn of(value: &'a [u8], paths: &[&[String]]) -> Result<Self, NotJson> {
+        let at = if value.first() == Some(&0) { SCHEMA_PREFIX_BYTES } else { 0 };
+        let mut scan = Self { text: value, at, found: Vec::new(), has_field: false };
+        match scan.next_token() {
+            Some(b'{' | b'[' | b'n') if serde_json::from_slice::<IgnoredAny>(&value[at..]).is_ok() => {
+                scan.value(paths, 0)?
+            }
+            None if value.is_empty() => {}
+            _ => return Err(NotJson),
+        }
+        Ok(scan)
+    }
+
     fn value(&mut self, paths: &[&[String]], depth: usize) -> Result<(), NotJson> {
         let is_selected = paths.iter().any(|path| path.is_empty() || depth == DEPTH_MAX);
+        self.has_field |= is_selected;
         let first = self.next_token();
         if is_selected || paths.is_empty() || !matches!(first, Some(b'{' | b'[')) {
             let range = self.skip_value()?;

@@ -29,7 +29,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex};
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::erasure::renamed_columns::{earlier_keys, fields_by_version, key_fields, stored_key};
+use crate::erasure::renamed_columns::{check_captured_fields, earlier_keys, fields_by_version, key_fields, stored_key};
 use crate::erasure::scan::{Matches, has_keyed_state, scan};
 
 /// The selectors of one request.
@@ -61,6 +61,8 @@ pub struct Plan {
     pub keys: Vec<Bytes>,
     tombstones: Vec<Command>,
     unused: Unused,
+    /// The request selects records, but no record of its topic has any of its fields.
+    lacks_fields: bool,
 }
 
 /// The parts of a request that name no record, by their numbers.
@@ -109,6 +111,9 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
 
     let written_keys = Vec::from_iter(keys(&request.selectors).cloned());
     let history = ShardClient::from(shard.clone()).schema_history(topic.id);
+    if !history.is_empty() && shard.capturing_source(&request.topic).is_some() {
+        check_captured_fields(&history, &fields).map_err(EraseError::Invalid)?;
+    }
     let fields_by_version = fields_by_version(&history, &fields);
     let earlier_keys = if request.is_from_search { Vec::new() } else { earlier_keys(&history, &written_keys) };
     if !request.is_from_search {
@@ -134,6 +139,7 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
     let mut plan = Plan { warnings, keys: keys(&selectors).cloned().collect(), unused, ..Plan::default() };
     plan.erasure.id = Uuid::new_v4();
+    plan.lacks_fields = !rule.fields.is_empty() && !matches.used_selectors.is_empty() && !matches.has_field;
 
     let has_streams = topic.settings.streams && matches.records > 0;
     // The keys themselves can remain after the records are gone, in tombstones or as the names of event streams. They
@@ -242,6 +248,23 @@ impl Plan {
         self.unused.remove(&selectors, &fields);
         self.warnings.splice(..earlier, self.unused.warnings());
         Ok(())
+    }
+
+    /// Refuses paths that are probably wrong, because the erasure would be complete without having changed anything.
+    /// Call it after [`Self::add_stored`].
+    ///
+    /// It is not enough that the selected records lack the fields. The fields can be optional or erased already, and a
+    /// restore point can still have older records with them.
+    pub fn check_fields(&self) -> Result<(), EraseError> {
+        let mut scanned = self.erasure.rules.iter().zip(&self.found);
+        let has_effect = scanned.any(|(rule, found)| !rule.fields.is_empty() && found.records > 0);
+        let Some(rule) = self.erasure.rules.first().filter(|_| self.lacks_fields && !has_effect) else { return Ok(()) };
+        Err(EraseError::Invalid(format!(
+            "no record of topic {} has any of the fields {}; compare the paths with a record (in one with a schema, they \
+             begin with $.payload), or erase whole records",
+            rule.topic_name,
+            rule.field_paths().join(",")
+        )))
     }
 
     /// Returns the LSN of the erasure. It also covers the records that were written since the plan was made.

@@ -101,6 +101,45 @@ pub(crate) fn fields_by_version(
     by_version
 }
 
+/// Refuses the `fields` of a captured table if one does not lead to a column, or leaves that column in the other row of a
+/// change event. The erasure would otherwise be complete although the values remain.
+pub(crate) fn check_captured_fields(history: &SchemaHistory, fields: &[Vec<String>]) -> Result<(), String> {
+    let lowercase = |steps: &Vec<String>| Vec::from_iter(steps.iter().map(|step| step.to_lowercase()));
+    let all = BTreeSet::from_iter(fields.iter().map(lowercase));
+    for given in fields {
+        let mut steps = lowercase(given);
+        let at = usize::from(steps.len() > 1 && steps[0] == "payload");
+        let other = match steps[at].as_str() {
+            "before" => "after",
+            "after" => "before",
+            _ => {
+                let [before, after] = ["before", "after"].map(|row| path_of(given).below(row));
+                return Err(format!(
+                    "the records of a captured table have no column at {}, because they have the row before and after \
+                     each change; write {before},{after}",
+                    path_of(given)
+                ));
+            }
+        };
+
+        if let Some(column) = given.get(at + 1).filter(|_| named_columns(history, given).is_none()) {
+            return Err(format!("the captured table never had a column {column:?}; correct {}", path_of(given)));
+        }
+        other.clone_into(&mut steps[at]);
+        if !all.iter().any(|erased| steps.starts_with(erased)) {
+            return Err(format!(
+                "the records of a captured table have the row before and after each change; erase {} too",
+                path_of(&steps)
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn path_of(steps: &[String]) -> JsonPath {
+    JsonPath { steps: steps.iter().cloned().map(PathStep::Field).collect() }
+}
+
 /// The key as records have it, if `given` has the present names of key columns of which one was renamed.
 pub(crate) fn stored_key(key: &[ColumnField<'_>], given: &[u8]) -> Option<Bytes> {
     let given: BTreeMap<String, &RawValue> = serde_json::from_slice(given).ok()?;
