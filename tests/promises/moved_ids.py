@@ -1,4 +1,4 @@
-"""After an application has moved to the target of a sink, its new rows get no id that a deleted row has had."""
+"""After an application has moved to the target of a sink, it has all its rows, and new ones get no id that a deleted row has had."""
 
 from databases import MariaDbDatabase, MySqlDatabase
 from deployment import Deployment
@@ -22,6 +22,19 @@ def test_the_sequences_of_the_target_continue_after_deleted_rows():
         app.sql(FINISH)
         assert app.replica.sql(NEW_ORDER) == [(6, "INV-6", -6)]
         assert app.replica.sql("SELECT nextval('jobs_id_seq'), nextval('unused_id_seq')") == [(2, 1)]
+
+
+def test_a_move_does_not_finish_while_the_target_lacks_a_row():
+    with Deployment() as app:
+        app.upstream.sql("CREATE TABLE jobs (id int PRIMARY KEY)", "INSERT INTO jobs VALUES (1), (2)")
+        app.capture()
+        app.replicate(check_interval="1 hour")
+        app.replica.sql("DELETE FROM jobs WHERE id = 1")
+
+        refusal = app.refusal(FINISH)
+        assert "lacks 1 of the rows" in str(refusal), refusal
+        app.sql("VERIFY SINK replica REPAIR", FINISH)
+        assert app.replica.sql("SELECT count(*) FROM jobs") == [(2,)]
 
 
 def test_a_move_needs_the_right_to_read_the_sequences_that_are_not_withheld():

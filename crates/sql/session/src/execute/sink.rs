@@ -232,12 +232,32 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
         return Err(refused(&shown_error(&session.names(), &sink, error)));
     }
     refuse_missed_changes(session, &sink).await?;
+    let missing = count_missing_rows(control.as_ref(), &sink).await?;
+    if missing > 0 {
+        return Err(refused(&format!("its target lacks {missing} of the rows")).with_hint(
+            "VERIFY SINK shows them, and VERIFY SINK … REPAIR writes them; if the target may lack rows, set \
+             check_interval = 'off'",
+        ));
+    }
 
     let counters = counters_of_sink(&session.shared, &session.definitions(), &sink).await?;
     let mut notices = control.finish(&sink, &counters).await?;
     alter_sink(session, &stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
     notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
     Ok(notices)
+}
+
+/// The regular checks of a large target need hours to notice a lost row, so this reads the whole target. Returns 0 if the
+/// target need not have all rows, or cannot be verified. Values do not count, because a target may transform them.
+async fn count_missing_rows(control: &dyn SinkControl, sink: &SinkDefinition) -> Result<u64, SqlError> {
+    let is_unchecked = sink.options.get("check_interval").is_some_and(|text| text.eq_ignore_ascii_case("off"));
+    if is_unchecked || sink.skips_load() {
+        return Ok(0);
+    }
+    match control.verify(&sink.name, false).await {
+        Err(error) if error.sqlstate == sqlstate::FEATURE_NOT_SUPPORTED => Ok(0),
+        verified => verified.map(|found| found.missing),
+    }
 }
 
 /// The target keeps its rows.
