@@ -191,6 +191,34 @@ def test_a_webhook_without_a_load_gets_only_the_changes():
             events.clear()
 
 
+def test_a_webhook_without_a_load_continues_when_new_types_build_its_view_again():
+    with captured_orders() as app, receiver() as (options, events):
+        def delivered():
+            wait_for_sink(app, "hook")
+            rows = [(event["type"], event["key"]["id"], event.get("data", {}).get("a")) for event in events if event["type"].startswith("row.")]
+            events.clear()
+            # A migration restarts the sink, which can repeat a request.
+            return sorted(dict.fromkeys(rows), key=lambda row: row[1])
+
+        app.sql("CREATE MATERIALIZED VIEW listed AS SELECT id, a, c FROM orders",
+                f"CREATE SINK hook FROM listed INTO WEBHOOK ({options}, key = 'id', load = 'false', changes = 'all')")
+        assert delivered() == []
+
+        app.migrate("ALTER TABLE orders ALTER id TYPE bigint", "INSERT INTO orders VALUES (3, 30), (4, 40)")
+        assert delivered() == [("row.upserted", 3, 30), ("row.upserted", 4, 40)]
+
+        # The second migration can arrive before the view has been built for the first.
+        app.migrate("ALTER TABLE orders ALTER c TYPE varchar(50)", "ALTER TABLE orders ALTER a TYPE bigint USING CASE id WHEN 3 THEN 31 ELSE a END")
+        assert delivered() == [("row.upserted", 3, 31)]
+
+        with paused_sink(app, "hook"):
+            for statement in ["UPDATE orders SET a = 5 WHERE id = 1", "UPDATE orders SET a = 6 WHERE id = 1", "ALTER TABLE orders ALTER c TYPE text",
+                              "DELETE FROM orders WHERE id = 4", "ALTER TABLE orders ALTER a TYPE int"]:
+                app.migrate(statement)
+                app.sql("SELECT count(*) FROM listed")
+        assert delivered() == [("row.upserted", 1, 5), ("row.upserted", 1, 6), ("row.deleted", 4, None)]
+
+
 @contextlib.contextmanager
 def captured_orders():
     with Deployment() as app:

@@ -14,6 +14,8 @@
 //! After them, the sink reads the changes of the new view. Every member that keeps both relations computes the handover, and
 //! stores it in a directory of its own. So the sink can be paused, be restarted, or move to another member.
 //!
+//! A view that is built again with new types has a handover too, for the sinks that must not send all rows.
+//!
 //! A handover is only a cache. If a member has none, the sink sends all rows again. A *step* is one update of a view,
 //! from the LSN `after` to `lsn`. Its changes are stored as one or more *pieces*. It *skips LSNs* if it combines
 //! several writes, so a sink cannot continue from an LSN within it.
@@ -31,12 +33,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(crate) use self::set::{HANDOVERS, Handovers, NewInput, new_inputs};
+pub(crate) use self::set::{HANDOVERS, Handovers, NewInput, new_inputs, rebuilt_inputs};
 use crate::change_history::{Change, HistoryGap, Piece, decode_change};
 use crate::checkpoint::open_tables;
 use crate::options::ViewOptions;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, lost};
+use crate::shared::SharedView;
 use crate::state_dir::remove_state;
 
 /// Has the pieces by their numbers, and the [`Summary`].
@@ -48,6 +51,8 @@ pub(crate) struct Handover {
     pub subject: Subject,
     dir: PathBuf,
     state: Mutex<State>,
+    /// If the view is being built again, the run whose first result it waits for.
+    awaited_run: Mutex<Option<Arc<SharedView>>>,
 }
 
 /// What is known about a handover before it is computed.
@@ -114,7 +119,12 @@ impl Handover {
 
         let subject = summary.subject.clone();
         let changes = Arc::new(HandedChanges::new(summary, tables, table));
-        Some(Self { subject, dir: dir.to_owned(), state: Mutex::new(State::Ready(changes)) })
+        Some(Self {
+            subject,
+            dir: dir.to_owned(),
+            state: Mutex::new(State::Ready(changes)),
+            awaited_run: Mutex::default(),
+        })
     }
 
     pub fn state(&self) -> State {

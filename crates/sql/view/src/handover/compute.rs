@@ -9,7 +9,7 @@
 //! 4. Store the summary, which marks the handover as complete.
 //!
 //! This runs on its own thread, so that neither the two relations nor their queries wait for it. If it fails, the sink
-//! loads its target.
+//! loads its target. `compute/next_run.rs` has the procedure for a view that is built again instead of replaced.
 //!
 //! The changes of one step are stored as one or more *pieces*. To *load* a target means to send all rows to it.
 //! `subject.at` is the LSN of the switch, and `stop_at` asks a relation not to skip an LSN, which it may otherwise do
@@ -19,6 +19,8 @@
 //! by changing that state. `old` and `new` are the `SharedView` of each relation, which is what it shares with its
 //! readers. Its `kept` has the rows and a `window` of recent changes, `request` asks it to advance to an LSN, and
 //! `named_since` is the LSN from which it had its name. A *step* takes a relation from one LSN to a later one.
+
+mod next_run;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,8 +33,9 @@ use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
+pub(super) use self::next_run::OpenRun;
 use super::{HandedChanges, Handover, PieceHead, SUMMARY, State, Summary, TABLE, described_columns};
-use crate::change_history::{Change, Piece, encode_change};
+use crate::change_history::{Change, HistoryGap, Piece, encode_change};
 use crate::checkpoint::open_tables;
 use crate::columns::{has_same_type, nullable, with_columns};
 use crate::difference::{counted_once, difference};
@@ -62,6 +65,8 @@ pub(super) struct Computation {
     pub earlier: Option<Arc<Handover>>,
     /// Keeps the changes of `old` until they are copied.
     pub hold: Arc<Hold>,
+    /// Set if `old` and `new` are two runs of a view that is built again.
+    pub open_run: Option<Arc<OpenRun>>,
     pub options: ViewOptions,
 }
 
@@ -79,8 +84,11 @@ struct Writer<'a> {
 }
 
 impl Computation {
-    pub fn run(self) {
-        let computed = self.compute();
+    pub fn run(mut self) {
+        let computed = match self.open_run.take() {
+            Some(open_run) => self.compute_for_next_run(open_run),
+            None => self.compute(),
+        };
         let mut state = self.handover.state.lock();
         match (computed, &*state) {
             (Ok(changes), State::Computing) => *state = State::Ready(Arc::new(changes)),
@@ -100,14 +108,14 @@ impl Computation {
         let old_rows = self.when_readable(&self.old, last, Some(deadline), || self.old.snapshot(Some(last)))?;
 
         let earlier = self.earlier_changes()?;
-        let mut writer = Writer::new(self, earlier.as_deref())?;
+        let mut writer = Writer::new(self, &self.new.schema, earlier.as_deref())?;
         writer.copy_steps(earlier.as_deref(), last)?;
         self.hold.release();
 
         self.new.stop_at(subject.at);
-        let new_rows = self.when_readable(&self.new, subject.at, None, || self.new_rows())?;
+        let new_rows = self.when_readable(&self.new, subject.at, None, || self.new_rows(&self.new))?;
         let end = new_rows[0].lsn;
-        writer.compare(old_rows, new_rows)?;
+        writer.compare(last, old_rows, new_rows)?;
 
         let earlier = earlier.as_ref().map(|earlier| &earlier.summary);
         let has_same_columns = nullable(&self.old.schema) == nullable(&self.new.schema)
@@ -134,13 +142,17 @@ impl Computation {
         writer.finish(summary)
     }
 
-    /// Two scans of the new input: at the LSN of the switch, or else at the latest one.
-    fn new_rows(&self) -> Result<[Snapshot; 2], SnapshotError> {
+    /// Two scans of the new input, at its first readable LSN from the switch on.
+    fn new_rows(&self, new: &Arc<SharedView>) -> Result<[Snapshot; 2], SnapshotError> {
         let at = self.handover.subject.at;
-        let guard = self.new.kept.read();
-        let kept = self.new.readable(guard.as_ref(), at)?;
-        let lsn = if kept.window.after(at).is_ok() { at } else { kept.lsn };
-        Ok([self.new.snapshot_of(kept, lsn)?, self.new.snapshot_of(kept, lsn)?])
+        let guard = new.kept.read();
+        let kept = new.readable(guard.as_ref(), at)?;
+        let lsn = match kept.window.after(at).err() {
+            None => at,
+            Some(HistoryGap::Before { oldest }) => oldest,
+            Some(HistoryGap::Skipped { after, .. }) => after,
+        };
+        Ok([new.snapshot_of(kept, lsn)?, new.snapshot_of(kept, lsn)?])
     }
 
     fn earlier_changes(&self) -> Result<Option<Arc<HandedChanges>>, RunError> {
@@ -148,7 +160,9 @@ impl Computation {
         loop {
             match earlier.state() {
                 State::Computing => self.pause()?,
-                State::Ready(changes) => return Ok(Some(changes)),
+                State::Ready(changes) if changes.summary.columns == described_columns(&self.old.schema) => {
+                    return Ok(Some(changes));
+                }
                 _ => return Err(RunError::Blocked("the difference of an earlier replacement is missing".to_owned())),
             }
         }
@@ -197,9 +211,10 @@ impl Drop for Computation {
 }
 
 impl<'a> Writer<'a> {
-    fn new(computation: &'a Computation, earlier: Option<&HandedChanges>) -> Result<Self, RunError> {
-        let Computation { handover, old, new, options, .. } = computation;
-        let schema = nullable(&new.schema);
+    /// Its pieces get the columns of `schema`.
+    fn new(computation: &'a Computation, schema: &Schema, earlier: Option<&HandedChanges>) -> Result<Self, RunError> {
+        let Computation { handover, old, options, .. } = computation;
+        let schema = nullable(schema);
 
         let earlier_columns = earlier.and_then(|earlier| earlier.summary.common_columns.as_ref());
         let mut common = schema.fields().to_vec();
@@ -226,6 +241,23 @@ impl<'a> Writer<'a> {
 
     /// Stores the changes of the old input after the position of the sink and up to `last`.
     fn copy_steps(&mut self, earlier: Option<&HandedChanges>, last: Lsn) -> Result<(), RunError> {
+        let computation = self.computation;
+        let old = &computation.old;
+        let position = self.copy_earlier_steps(earlier, last)?;
+
+        let later = || -> Result<Vec<Piece>, SnapshotError> {
+            let guard = old.kept.read();
+            let pieces = old.readable(guard.as_ref(), last)?.window.pieces_after(position);
+            Ok(pieces.map_err(|gap| old.gone(position, gap))?.take_while(|piece| piece.lsn <= last).collect())
+        };
+        for piece in computation.when_readable(old, last, None, later)? {
+            self.add(PieceHead::of(&piece), &old.load(&piece)?.batch)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the unsent changes of an `earlier` handover. Returns the LSN after which those of the old input follow.
+    fn copy_earlier_steps(&mut self, earlier: Option<&HandedChanges>, last: Lsn) -> Result<Lsn, RunError> {
         let Computation { old, position, .. } = self.computation;
         let mut position = *position;
         if let Some(earlier) = earlier {
@@ -237,26 +269,22 @@ impl<'a> Writer<'a> {
             position = earlier.summary.end;
         }
 
-        let later = || -> Result<Vec<Piece>, SnapshotError> {
-            let guard = old.kept.read();
-            let pieces = old.readable(guard.as_ref(), last)?.window.pieces_after(position);
-            Ok(pieces.map_err(|gap| old.gone(position, gap))?.take_while(|piece| piece.lsn <= last).collect())
-        };
         if position < old.named_since() || position > last {
             return Err(RunError::Blocked("the sink is not at an LSN of its earlier input".to_owned()));
         }
-        for piece in self.computation.when_readable(old, last, None, later)? {
-            self.add(PieceHead::of(&piece), &old.load(&piece)?.batch)?;
-        }
-        Ok(())
+        Ok(position)
     }
 
-    /// Stores the step from the `old` rows to the `new` ones.
-    fn compare(&mut self, old: Snapshot, new: [Snapshot; 2]) -> Result<(), RunError> {
+    /// Stores the step from the `old` rows, which are those of the LSN `after`, to the `new` ones.
+    fn compare(
+        &mut self,
+        after: Lsn,
+        old: impl Iterator<Item = Result<RecordBatch, SnapshotError>>,
+        new: [Snapshot; 2],
+    ) -> Result<(), RunError> {
         let computation = self.computation;
-        let at = computation.handover.subject.at;
         let lsn = new[0].lsn;
-        let head = PieceHead { lsn, time: TimestampMs::NONE, after: before(at), skips_lsns: lsn > at, is_empty: false };
+        let head = PieceHead { lsn, time: TimestampMs::NONE, after, skips_lsns: lsn > after.next(), is_empty: false };
 
         let common = Arc::clone(&self.common);
         let codec = RowCodec::new(Arc::clone(&common), None).map_err(cannot_encode)?;

@@ -6,7 +6,8 @@
 //! erasure concerns its rows.
 //!
 //! The *state* of a relation is its stored rows and operators. It has a name of its own, which a replacement changes
-//! and a rename does not. So a sink has a new input exactly when that name changes.
+//! and a rename does not. So a sink has a new input when that name changes. A view can also build its state again under
+//! the same name, when it gets a new *run*, which is the job that maintains it with one plan.
 //!
 //! `Handover` and `Subject` are in `handover.rs`. The subject names the sink, its new state (`input`), and the LSN of
 //! the switch (`at`). `SharedView` is a running table or view, and it `is_elsewhere` if only other members keep it. The
@@ -22,13 +23,13 @@ use daybook_types::Lsn;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::compute::Computation;
+use super::compute::{Computation, OpenRun};
 use super::{Handover, State, Subject};
 use crate::holds::Hold;
 use crate::options::ViewOptions;
 use crate::shared::SharedView;
 use crate::sink_batch_marks::SinkProgress;
-use crate::sink_input::relations::{state_of, stored_inputs};
+use crate::sink_input::relations::{sinks_of, state_of, stored_inputs};
 use crate::state_dir::remove_dir;
 
 /// The directory of all handovers, beside those of the relations.
@@ -75,6 +76,20 @@ pub(crate) fn new_inputs(before: &SqlCatalog, after: &SqlCatalog) -> Vec<NewInpu
     found
 }
 
+/// Finds the sinks that need a handover if `view` is built again. The others load their targets.
+pub(crate) fn rebuilt_inputs(view: &CatalogItem, definitions: &SqlCatalog) -> Vec<NewInput> {
+    let Some(state) = state_of(view) else { return Vec::new() };
+    // The old run has stopped before the entry that has changed its plan, which is not later than this one.
+    let at = definitions.all().map(|item| item.altered).max().unwrap_or_default();
+
+    let mut found = Vec::new();
+    for (name, sink) in sinks_of(&view.name, definitions).filter(|(_, sink)| sink.skips_load()) {
+        let sink_name = name.clone();
+        found.push(NewInput { sink: sink.id, sink_name, old_state: state.clone(), new_state: state.clone(), at });
+    }
+    found
+}
+
 /// The LSN at which `view` has replaced the state `old`. After an erasure, the old rows must not be kept.
 fn replaced_at(view: &CatalogItem, old: &str) -> Option<Lsn> {
     let binding = Binding::of(view);
@@ -106,6 +121,44 @@ impl Handovers {
 
     /// Begins to compute a handover. Call it before `old` learns that the sink no longer reads it.
     pub fn begin(&self, input: NewInput, old: &Arc<SharedView>, new: &Arc<SharedView>, options: &ViewOptions) {
+        self.start(input, old, new, None, options);
+    }
+
+    /// Closes the run `old` of a relation, which `new` continues. The handovers for `inputs` first copy what they need.
+    pub fn close_run(
+        &self,
+        old: &Arc<SharedView>,
+        new: &Arc<SharedView>,
+        inputs: Vec<NewInput>,
+        options: &ViewOptions,
+    ) {
+        let open_run = Arc::new(OpenRun(Arc::clone(old)));
+
+        // If `old` has never been compared, the handovers that wait for it still have all that their sinks need.
+        let mut waiting = Vec::new();
+        for (handover, _) in self.all.lock().iter() {
+            let mut awaited = handover.awaited_run.lock();
+            if awaited.as_ref().is_some_and(|run| Arc::ptr_eq(run, old)) {
+                *awaited = Some(Arc::clone(new));
+                waiting.push(handover.subject.sink);
+            }
+        }
+
+        for input in inputs {
+            if !waiting.contains(&input.sink) && old.links().sinks.contains(&input.sink_name) {
+                self.start(input, old, new, Some(Arc::clone(&open_run)), options);
+            }
+        }
+    }
+
+    fn start(
+        &self,
+        input: NewInput,
+        old: &Arc<SharedView>,
+        new: &Arc<SharedView>,
+        open_run: Option<Arc<OpenRun>>,
+        options: &ViewOptions,
+    ) {
         let NewInput { sink, sink_name, old_state, new_state, at } = input;
         let Some(position) = self.position_of(sink_name).filter(|position| *position < at) else { return };
         if old.is_elsewhere() || new.is_elsewhere() {
@@ -116,8 +169,13 @@ impl Handovers {
         // The handover copies old rows, so it records their topics and the last erasure that they reflect. A later
         // erasure in one of these topics removes it.
         let mut subject = Subject { sink, input: new_state, at, topics: Default::default(), free_of_erased_up_to: at };
+        let catalog = self.shard.catalog();
         for relation in old.with_all_upstreams() {
             subject.topics.extend(relation.status.details().names.keys());
+            // A table does not report its topic while a migration makes it open again.
+            subject
+                .topics
+                .extend(relation.table.as_ref().and_then(|table| catalog.topic(&table.topic)).map(|topic| topic.id));
         }
         subject.free_of_erased_up_to = match old.is_table {
             true => self.shard.erasures().last_lsn(),
@@ -132,23 +190,29 @@ impl Handovers {
         }
 
         let dir = self.dir.join(Uuid::new_v4().to_string());
-        let handover = Arc::new(Handover { subject, dir, state: Mutex::new(State::Computing) });
+        let awaited_run = Mutex::new(open_run.is_some().then(|| Arc::clone(new)));
+        let handover = Arc::new(Handover { subject, dir, state: Mutex::new(State::Computing), awaited_run });
         self.all.lock().push((Arc::clone(&handover), Arc::downgrade(old)));
 
         let hold = Arc::<Hold>::default();
         old.holders.add_view(&hold);
         let old = Arc::clone(old);
         let new = Arc::clone(new);
-        let computation = Computation { handover, old, new, position, earlier, hold, options: options.clone() };
+        let computation =
+            Computation { handover, old, new, position, earlier, hold, open_run, options: options.clone() };
         if let Err(error) = std::thread::Builder::new().name("handover".to_owned()).spawn(|| computation.run()) {
             tracing::warn!(%error, "cannot start a thread, so a sink will load its target again");
         }
     }
 
-    /// Whether any is being computed, or one that needs the rows of `old`.
+    /// Whether any is being computed, or one that needs the rows of `old`. One that waits for a view to be built again
+    /// does not count, because that lasts as long as its source is paused.
     pub fn is_computing(&self, old: Option<&Arc<SharedView>>) -> bool {
         self.all.lock().iter().any(|(handover, own)| {
-            matches!(handover.state(), State::Computing) && old.is_none_or(|old| own.as_ptr() == Arc::as_ptr(old))
+            let awaits_run = handover.awaited_run.lock().is_some();
+            !awaits_run
+                && matches!(handover.state(), State::Computing)
+                && old.is_none_or(|old| own.as_ptr() == Arc::as_ptr(old))
         })
     }
 

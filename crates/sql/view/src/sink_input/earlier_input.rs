@@ -59,6 +59,10 @@ impl KeyedView {
             self.successors_from = self.successors_from.max(summary.end);
         }
         self.continues_earlier_input = lsn < summary.subject.at;
+        // The view can have discarded its state while the sink has waited for the handover.
+        if self.continues_earlier_input {
+            self.copies = self.view.shared.status.copies();
+        }
         true
     }
 

@@ -77,7 +77,7 @@ pub struct KeyedView {
     uses_index: bool,
     /// How often the relation had replaced or corrected its state when the sink began to read. After another such
     /// event, its changes no longer continue what the target has.
-    copies: u64,
+    pub(super) copies: u64,
     /// See [`Self::read_every_step`].
     reads_every_step: bool,
     /// Before this LSN, a captured table can have NULL in place of the values of a column. `None` if it still has.

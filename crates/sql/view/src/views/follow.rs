@@ -65,7 +65,7 @@ use daybook_types::{Lsn, NodeId};
 use super::{Inner, Running, Set, StateStart};
 use crate::compiled::{Compiled, Shape};
 use crate::definition::ViewDefinition;
-use crate::handover::{NewInput, new_inputs};
+use crate::handover::{NewInput, new_inputs, rebuilt_inputs};
 use crate::index::IndexKey;
 use crate::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
 use crate::names::EnumOrders;
@@ -404,7 +404,15 @@ impl Inner {
             plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
             plan.iter().for_each(|(.., next)| known.shared.pass_errors_to(next));
-            known.shared.requests.set_stop(Stop::Close);
+            match &plan {
+                Ok((new, _, next)) => {
+                    let is_rebuilt = |old: &Planned| !old.view.is_table && !old.shape.has_same_state(&new.shape);
+                    let rebuilt = known.planned.filter(is_rebuilt);
+                    let inputs = rebuilt.map(|_| rebuilt_inputs(definition, definitions)).unwrap_or_default();
+                    self.handovers.close_run(&known.shared, next, inputs, &self.options);
+                }
+                Err(_) => known.shared.requests.set_stop(Stop::Close),
+            }
         }
 
         let (planned, compiled, shared) = match plan {

@@ -1,0 +1,183 @@
+//! Computes the *handover* of a view that is built again: the changes that take a sink from its position to the new
+//! rows, so that it need not send all of them.
+//!
+//! If a migration gives a column that a view reads another type, the view gets a new plan. The job with the old plan
+//! (its *run*) is closed, and the next run discards the stored state and builds another in the same directory. Unlike in
+//! a replacement, the two states never exist together. So the procedure is:
+//!
+//! 1. Keep the old run open. It does not advance, because it does not know the new definitions.
+//! 2. Take a frozen copy of its rows, and store the changes that the sink has not sent. Then let the run close.
+//! 3. Wait until the next run is readable. If a further migration replaces that run first, wait for its successor.
+//! 4. Give the stored changes and the old rows the new types, and store the difference to the new rows as one more step.
+//!
+//! For example, `id` changes from `int` to `bigint`. The old row `(7, 'new')` then equals the new row `(7, 'new')`, and
+//! is not sent. If an old value does not fit its new type exactly, the computation fails.
+//!
+//! This file extends `Computation` and `Writer` (`compute.rs`). `old` is what the old run shares with its readers, and
+//! its `kept` has the rows and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN.
+//! `earlier` is a handover that the sink has not passed either. A *piece* is one stored change.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use daybook_dataflow::ZBatch;
+use daybook_types::Lsn;
+
+use super::{Computation, PieceHead, Writer, blocked};
+use crate::change_history::decode_change;
+use crate::columns::{batch_of, converted, nullable};
+use crate::error::SnapshotError;
+use crate::handover::{HandedChanges, Summary, described_columns};
+use crate::links::REPLACED_KEPT;
+use crate::published::Published;
+use crate::row_codec::RowCodec;
+use crate::run_error::{RunError, cannot_encode, state_failed};
+use crate::shared::{SharedView, Stop};
+use crate::snapshot::Snapshot;
+
+/// A run that has a successor. It is closed when the last handover has dropped this value.
+pub(in crate::handover) struct OpenRun(pub Arc<SharedView>);
+
+impl Drop for OpenRun {
+    fn drop(&mut self) {
+        self.0.requests.set_stop(Stop::Close);
+    }
+}
+
+impl Computation {
+    pub(super) fn compute_for_next_run(&self, open_run: Arc<OpenRun>) -> Result<HandedChanges, RunError> {
+        // The next run cannot begin meanwhile, so the wait for the old one has a limit.
+        let deadline = Instant::now() + REPLACED_KEPT;
+        let frozen = self.read_old(Lsn(0), deadline, Published::frozen)?;
+        let last = frozen.lsn;
+        // Such a handover would wait for the old run, which no longer advances.
+        if self.earlier.as_ref().is_some_and(|earlier| last < earlier.subject.at) {
+            return Err(RunError::Blocked("the view has not reached an earlier change of its query".to_owned()));
+        }
+
+        let earlier = self.earlier_changes()?;
+        let mut writer = Writer::new(self, &self.old.schema, earlier.as_deref())?;
+        let position = writer.copy_earlier_steps(earlier.as_deref(), last)?;
+        let pieces = self.read_old(last, deadline, |kept| {
+            let later = kept.window.pieces_after(position).map_err(|gap| blocked(self.old.gone(position, gap)))?;
+            Ok(Vec::from_iter(later.take_while(|piece| piece.lsn <= last)))
+        })?;
+        for piece in pieces {
+            writer.add(PieceHead::of(&piece), &self.old.load(&piece)?.batch)?;
+        }
+        self.hold.release();
+        drop(open_run);
+
+        let (new, new_rows) = self.rows_of_next_run()?;
+        let end = new_rows[0].lsn;
+        let old_schema = nullable(&self.old.schema);
+        let new_schema = nullable(&new.schema);
+        writer.change_types(&new_schema)?;
+
+        let convert = |rows: Result<RecordBatch, SnapshotError>| -> Result<RecordBatch, SnapshotError> {
+            with_types(&rows?, &old_schema, &new_schema).map_err(|error| self.old.unreadable(error))
+        };
+        let old_rows = self.old.snapshot_of(&frozen, last).map_err(blocked)?;
+        writer.compare(last, old_rows.map(convert), new_rows)?;
+
+        let summary = Summary {
+            subject: self.handover.subject.clone(),
+            oldest: self.position,
+            end,
+            columns: described_columns(&new.schema),
+            common_columns: earlier.and_then(|earlier| earlier.summary.common_columns.clone()),
+            // A sink that may load its target must do that, because the target can spell a value of the new type
+            // differently.
+            earlier_results: Vec::new(),
+            pieces: std::mem::take(&mut writer.heads),
+        };
+        writer.finish(summary)
+    }
+
+    /// Reads the old state once it is exact at `lsn_min` or later. The run can be stalled, for example if the column
+    /// was dropped before its successor got its name.
+    fn read_old<T>(
+        &self,
+        lsn_min: Lsn,
+        deadline: Instant,
+        read: impl FnOnce(&Published) -> Result<T, RunError>,
+    ) -> Result<T, RunError> {
+        loop {
+            let guard = self.old.kept.read();
+            if let Some(kept) = guard.as_ref().filter(|kept| kept.is_exact && lsn_min <= kept.lsn) {
+                return read(kept);
+            }
+            let is_open = guard.is_some();
+            drop(guard);
+
+            let was_never_readable = is_open && *self.old.lsn.borrow() == Lsn(0);
+            if was_never_readable || self.old.is_stopped() || Instant::now() >= deadline {
+                return Err(RunError::Blocked("the view had no complete result before it was built again".to_owned()));
+            }
+            self.pause()?;
+        }
+    }
+
+    /// Waits for the first of the later runs that becomes readable. Returns it with two scans of its rows.
+    fn rows_of_next_run(&self) -> Result<(Arc<SharedView>, [Snapshot; 2]), RunError> {
+        loop {
+            let new = self.handover.awaited_run.lock().clone().expect("only this function ends the wait");
+            new.request(self.handover.subject.at);
+            let rows = self.new_rows(&new);
+
+            let mut awaited = self.handover.awaited_run.lock();
+            let is_awaited = awaited.as_ref().is_some_and(|run| Arc::ptr_eq(run, &new));
+            match rows {
+                _ if !is_awaited => {}
+                Ok(rows) => {
+                    *awaited = None;
+                    return Ok((new, rows));
+                }
+                // A further migration can end a stall.
+                Err(SnapshotError::NotYet { .. } | SnapshotError::Stalled { .. }) => {}
+                Err(error) => return Err(blocked(error)),
+            }
+            drop(awaited);
+            self.pause()?;
+        }
+    }
+}
+
+impl Writer<'_> {
+    /// Stores all pieces again, with the types of `schema`.
+    fn change_types(&mut self, schema: &SchemaRef) -> Result<(), RunError> {
+        let names = |schema: &Schema| Vec::from_iter(schema.fields().iter().map(|field| field.name().clone()));
+        if names(self.codec.schema()) != names(schema) {
+            return Err(RunError::Blocked("the view has got other columns".to_owned()));
+        }
+
+        let codec = RowCodec::new(Arc::clone(schema), None).map_err(cannot_encode)?;
+        let old_codec = std::mem::replace(&mut self.codec, codec);
+        let mut common = schema.fields().to_vec();
+        common.retain(|field| self.common.field_with_name(field.name()).is_ok());
+        self.common = Arc::new(Schema::new(common));
+        self.bytes = 0;
+
+        for (number, head) in (0_u64..).zip(std::mem::take(&mut self.heads)) {
+            let stored = self.table.get(&number.to_be_bytes()).map_err(state_failed)?;
+            let change = stored.and_then(|stored| decode_change(stored, &old_codec));
+            let change = change.ok_or_else(|| RunError::Blocked("a stored change is malformed".to_owned()))?;
+            let rows = with_types(&change.batch.rows, old_codec.schema(), schema)?;
+            self.add(head, &ZBatch { rows, weights: change.batch.weights })?;
+        }
+        Ok(())
+    }
+}
+
+/// Converts `rows`, which have the columns `old`. Fails unless each value fits its new type exactly.
+fn with_types(rows: &RecordBatch, old: &SchemaRef, new: &SchemaRef) -> Result<RecordBatch, RunError> {
+    let column = |at: usize| {
+        converted(rows.column(at), old.field(at), new.field(at), "").map_err(|_| {
+            let name = new.field(at).name();
+            RunError::Blocked(format!("an earlier value of column \"{name}\" does not fit its new type"))
+        })
+    };
+    batch_of(new, (0..rows.num_columns()).map(column).collect::<Result<_, _>>()?, rows.num_rows())
+}
