@@ -27,8 +27,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::sink::{
-    Contents, Epoch, PositionOption, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target, TargetError,
-    TargetKind, TargetSpec, WriteVersion, check_owner,
+    Contents, Delivery, Epoch, PositionOption, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
+    TargetError, TargetKind, TargetSpec, WriteVersion, check_owner,
 };
 use daybook_kafka_client::{ClientError, Cluster, TopicPartition, TopicView};
 use daybook_record::{BatchBuilder, Compression};
@@ -150,6 +150,10 @@ impl Target for Kafka {
 
     fn contents(&mut self) -> Option<&mut dyn Contents> {
         (self.spec.mode == SinkMode::Upsert).then_some(self)
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery { publishes_long_loads: true, ..Delivery::default() }
     }
 }
 

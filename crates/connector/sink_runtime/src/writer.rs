@@ -293,6 +293,13 @@ impl TargetWriter {
         self.uncommitted.as_ref().is_some_and(|writes| writes.tables.contains(&table))
     }
 
+    /// If a table whose load has ended has uncommitted writes, the time of the first write since the last commit.
+    pub fn changes_uncommitted_since(&self) -> Option<Instant> {
+        let writes = self.uncommitted.as_ref()?;
+        let is_loaded = |table: &usize| self.tables.get(&self.connection.tables[*table].id).load == LoadState::Complete;
+        writes.tables.iter().any(is_loaded).then_some(writes.since)
+    }
+
     /// Whether a sink that sends each step should commit before the next one. A fault repeats all uncommitted steps.
     pub fn is_full(&self) -> bool {
         let target = &self.connection.target;

@@ -89,6 +89,7 @@ async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetE
         stores_position: false,
         batch_rows_max: BATCH_ROWS_MAX,
         needs_every_change: options.choice("changes", &["latest", "all"])? == "all",
+        ..Delivery::default()
     };
 
     endpoint.with_path(options)?.ping().await?;

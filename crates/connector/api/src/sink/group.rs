@@ -130,10 +130,13 @@ pub struct Delivery {
     pub batch_rows_max: usize,
     /// Whether the target gets the row of a key for each LSN at which it has changed, and not only the latest one.
     pub needs_every_change: bool,
+    /// Whether it publishes the rows of a long load by itself, without a position, because its transactions have a time
+    /// limit. The runtime must then commit the changes of the other tables at intervals, or a fault would repeat them.
+    pub publishes_long_loads: bool,
 }
 
 impl Default for Delivery {
     fn default() -> Self {
-        Self { stores_position: true, batch_rows_max: 16_384, needs_every_change: false }
+        Self { stores_position: true, batch_rows_max: 16_384, needs_every_change: false, publishes_long_loads: false }
     }
 }

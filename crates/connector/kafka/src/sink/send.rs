@@ -47,6 +47,9 @@ impl Kafka {
         }
 
         let mut session = self.session.lock().await;
+        if !queues.is_empty() {
+            session.note_records(&self.topic.name);
+        }
         while !queues.is_empty() {
             let batches =
                 queues.iter_mut().map(|(partition, queue)| (*partition, queue.next_batch(self.compression))).collect();

@@ -2,7 +2,8 @@
 //!
 //! Each table has its own topic, but they use one transactional producer, so consumers see the changes of all tables at
 //! once. A *load*, which sends all rows of a table, can last longer than a broker allows for a transaction. The session
-//! then commits its records in parts.
+//! then commits its records in parts. These commits have no position, so they must not include the changes of a table
+//! that is already loaded: after a fault, the sink would send those again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,6 +31,8 @@ pub(super) struct Session {
     pub has_hidden_position: bool,
     producer: Option<TransactionalProducer>,
     transaction_began: Option<Instant>,
+    /// Whether the open transaction has records of a topic whose load has ended.
+    needs_position: bool,
 }
 
 impl Session {
@@ -41,6 +44,7 @@ impl Session {
             has_hidden_position: false,
             producer: None,
             transaction_began: None,
+            needs_position: false,
         }
     }
 
@@ -56,6 +60,11 @@ impl Session {
     /// Stops the producer that has this id, and returns its successor.
     pub async fn fence(&mut self, id: &str) -> Result<TransactionalProducer, TargetError> {
         TransactionalProducer::start(&mut self.cluster, id, TRANSACTION_TIMEOUT_MS).await.map_err(failure)
+    }
+
+    /// Call it before rows are sent to `topic`.
+    pub fn note_records(&mut self, topic: &str) {
+        self.needs_position |= !self.loading_topics.contains(topic);
     }
 
     /// Returns the batches that were refused because of their records.
@@ -77,14 +86,16 @@ impl Session {
     pub async fn commit(&mut self) -> Result<(), TargetError> {
         let producer = self.producer.as_mut().ok_or_else(not_claimed)?;
         self.transaction_began = None;
+        self.needs_position = false;
         producer.commit(&mut self.cluster).await.map_err(failure)
     }
 
     /// Commits the records of a load before the broker aborts them. The runtime commits a load into a topic that has
-    /// records only at its end, which can be later than a transaction may last.
+    /// records only at its end, which can be later than a transaction may last. If the transaction needs a position,
+    /// the runtime commits it in time.
     pub async fn commit_long_load(&mut self) -> Result<(), TargetError> {
         let is_old = self.transaction_began.is_some_and(|began| began.elapsed() >= LOAD_TRANSACTION_AGE_MAX);
-        if is_old && !self.loading_topics.is_empty() { self.commit().await } else { Ok(()) }
+        if is_old && !self.needs_position && !self.loading_topics.is_empty() { self.commit().await } else { Ok(()) }
     }
 }
 

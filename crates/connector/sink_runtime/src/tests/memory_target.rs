@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
     keeps_earlier_rows: false,
-    options: &["table", "interval", "format", "changes"],
+    options: &["table", "interval", "format", "changes", "loads"],
     address_options: &["store", "positions"],
     location_options: &["table"],
     position_option: Some(PositionOption { name: "positions", target: "table", address: "store" }),
@@ -166,6 +166,7 @@ impl Target for Memory {
         Delivery {
             batch_rows_max: 10,
             needs_every_change: self.spec.options.get("changes") == Some("all"),
+            publishes_long_loads: self.spec.options.get("loads") == Some("published"),
             ..Delivery::default()
         }
     }

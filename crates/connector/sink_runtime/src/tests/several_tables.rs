@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::harness::Node;
+use super::harness::{Node, until};
 use super::memory_target::{Crash, Store, store};
 
 /// The tables `t` and `u`, and the view `m` of `t`, with their stores.
@@ -97,6 +97,34 @@ async fn only_a_changed_table_and_one_that_has_lost_a_commit_are_loaded_again() 
     node.sql("ALTER SINK s RESUME").await;
     assert_all_equal(&mut node, &stores).await;
     assert_eq!(loads(), [2, 2, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_that_the_target_publishes_commits_the_changes_of_other_tables() {
+    let mut node = Node::start().await;
+    node.sql("CREATE TABLE u (id int PRIMARY KEY, v text)").await;
+    node.sql("INSERT INTO u SELECT n, 'a' FROM generate_series(1, 100) AS g(n)").await;
+    node.create_sink("(t, u)", ", loads = 'published'").await;
+    node.delivered().await;
+    let [t, u] = ["t", "u"].map(|table| store(&format!("{}{table}", node.log.dir().display())));
+
+    // The new column changes all rows of `u`. Its load compares them with the old rows, and stops at its first batch.
+    u.lock().batches_left = Some(0);
+    node.sql("ALTER TABLE u ADD COLUMN w int DEFAULT 1").await;
+    until(|| u.lock().loads == 2).await;
+    node.sql("INSERT INTO t VALUES (1, 'b')").await;
+    node.wait_for_views().await;
+
+    u.lock().batches_left = Some(5);
+    until(|| t.lock().commits.last().is_some_and(|(_, rows)| rows.len() == 1)).await;
+    until(|| u.lock().position.as_ref().is_some_and(|position| position.is_loading)).await;
+
+    // The interrupted load begins again, and `t` continues after its change.
+    let mut node = node.crash(usize::MAX / 2).await;
+    u.lock().batches_left = None;
+    node.delivered().await;
+    assert_eq!(t.lock().written, 1);
+    assert_eq!(u.lock().rows.values().filter(|row| row.contains(r#""w":"#)).count(), 100);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,8 @@
 //! new row the target has refused (a *parked* row), which keeps its earlier row.
 //!
 //! A load commits in parts, each with a *cursor*: the key at which a later connection continues. It does not do that
-//! while old rows remain to be compared, because a reader would see those beside newer ones.
+//! while old rows remain to be compared, because a reader would see those beside newer ones. The exception is a
+//! target that publishes a long load anyway. There, the changes of the other tables are committed at intervals.
 //!
 //! The changelog topic of a view must not repeat a row, so it omits step 3. It loads the rows of one LSN, and the view
 //! keeps the later changes for it.
@@ -32,7 +33,7 @@
 //! database, and is *complete* when that copy has ended.
 
 use std::collections::{BTreeSet, HashSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
@@ -147,6 +148,8 @@ impl Upserts {
             return self.skip_load(table).await.map(|()| false);
         }
 
+        // Scanning the target can take long, and the sink cannot commit meanwhile.
+        self.commit_other_tables(Duration::ZERO).await?;
         let (load, scan) = match stored.load {
             LoadState::Running { version, cursor: Some(cursor) } => self.continue_load(table, version, &cursor).await?,
             _ => self.begin_load(table).await?,
@@ -174,6 +177,7 @@ impl Upserts {
                 self.writer.save().await?;
                 *part_began = Instant::now();
             }
+            self.commit_other_tables_if_due(table).await?;
             self.catch_up().await?;
         }
 
@@ -280,6 +284,21 @@ impl Upserts {
         !self.unloaded.iter().any(has_earlier_rows)
     }
 
+    async fn commit_other_tables_if_due(&mut self, loading: usize) -> Result<(), Fault> {
+        let Some(interval) = self.writer.connection.target.load_commit_interval(loading) else { return Ok(()) };
+        self.commit_other_tables(interval).await
+    }
+
+    /// For a target that publishes a long load by itself: commits if the tables that are already loaded have changes in
+    /// a transaction that is at least `age_min` old. The target cannot publish those without their position.
+    async fn commit_other_tables(&mut self, age_min: Duration) -> Result<(), Fault> {
+        let is_due = self.writer.changes_uncommitted_since().is_some_and(|since| since.elapsed() >= age_min);
+        if is_due && self.writer.connection.target.delivery().publishes_long_loads {
+            self.writer.commit().await?;
+        }
+        Ok(())
+    }
+
     async fn end_load(&mut self, table: usize) -> Result<(), Fault> {
         let load = self.tables[table].load.take().expect("only a running load ends");
         if let Some(old_rows) = load.old_rows {
@@ -311,6 +330,7 @@ impl Upserts {
                 contents.remove(&ids, version).await?;
             }
             self.writer.note_written(table, ids.len());
+            self.commit_other_tables_if_due(table).await?;
         }
         Ok(())
     }
