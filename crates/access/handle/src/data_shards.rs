@@ -1,25 +1,23 @@
-//! Finds the data shard of a spread partition, and this member's replica of it.
+//! Finds the members that store a partition, if its records are not on all members.
 //!
-//! A *spread* partition stores its records in a *data shard*, which is a further Raft group on three members. Producers
-//! and readers use these methods to find its leader or a local copy. Writers that go through the main shard also wait
-//! here if a data shard is far behind.
+//! Every member belongs to shard 0, the Raft group that is called the *main shard*. So that not every member stores
+//! every record, a partition can be *spread*: its records then go to a *data shard*, a further Raft group on three
+//! members.
 //!
-//! The methods belong to the handle of the main shard. A replica can be reopened or deleted at any time, so callers look
-//! it up for each request.
+//! For example, `orders-0` has the `Placement` "data shard 2, from offset 500". Its offsets below 500 are in the main
+//! shard. A new batch takes three steps, which the *relay*, a task on the leader of shard 2, drives:
 //!
-//! A batch is first *staged*, which stores it in the data shard. The main shard then *orders* it, which assigns its
-//! offsets and queues a *decision*. The data shard finally *places* that decision, which appends the batch to its
-//! partition. The *relay* on its leader drives these steps. A data shard is *formed* once its first set of replicas is
-//! complete, and *abandoned* if an operator has given up its records.
+//! 1. The relay *stages* the batch: its `Stager` stores it in shard 2, without offsets.
+//! 2. The main shard *orders* the batch: it assigns the offsets, and queues that as a numbered *decision*.
+//! 3. Shard 2 *places* the decision: it appends the batch to the partition at those offsets.
 //!
-//! The *main shard* is shard 0, the Raft group of all members. In its `ShardHandle` (`handle.rs`), `derived` is the
-//! applied state, and `log.data_shards` has the open replicas of this member. The *shard map* in that state has, for
-//! each data shard, the members that should hold it (`wanted`) and the last `report` of its leader, with its term, its
-//! voters and those in sync. A partition's `Placement` names its data shard, and the offset `from` which its records
-//! are there.
+//! Producers and readers call this file to find the leader of shard 2, or this member's replica of it. A replica can be
+//! reopened or deleted at any time, so they do that for each request. Writers that go through the main shard wait here
+//! if too many decisions are not placed yet.
 //!
-//! The *recovery* of a data shard continues it from one replica after its majority is lost. A node that *follows a
-//! bucket* is a read-only copy of another cluster, and has all shards itself.
+//! Unless a method says otherwise, call it on the `ShardHandle` of the main shard, whose applied state is `derived`.
+//! The *shard map* in that state has, for each data shard, the members that should hold it (`wanted`) and the last
+//! `report` of its leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +52,7 @@ pub struct Replica {
 /// The members that serve a spread partition, as recorded in the main shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionLeader {
-    /// `None` until the data shard is formed.
+    /// The leader. `None` until the data shard is *formed*, which means that its first set of replicas is complete.
     pub node: Option<NodeId>,
     pub epoch: LeaderEpoch,
     /// The preferred leader is first.
@@ -92,10 +90,11 @@ impl ShardHandle {
         self.derived.order_progress(shard)
     }
 
-    /// The recorded term of a data shard, and its last ordered entry. Only a replica that has reached both may be elected.
+    /// The recorded term of a data shard, and its last ordered entry. Only a replica that has reached both may be
+    /// elected, because any other one lacks entries on which the main shard relies.
     ///
-    /// `None` until this member has caught up after its start. From then on, the result covers all that its replica
-    /// can have forgotten while the member was stopped.
+    /// `None` until this member has caught up with the main shard after its start. Before that, the values could be too
+    /// low to reveal that its replica has lost entries while the member was stopped.
     pub fn election_floor(&self, shard: ShardId) -> Option<(Term, Lsn)> {
         let has_caught_up = self.status().borrow().caught_up;
         has_caught_up.then(|| {
@@ -105,7 +104,8 @@ impl ShardHandle {
         })
     }
 
-    /// The number of the decision that recovers a data shard, and its replica, until that has reported its completion.
+    /// A *recovery* continues a data shard from one replica after its majority is lost. Returns the number of the
+    /// decision that starts it, and that replica, until the replica has reported its completion.
     pub fn pending_recovery(&self, shard: ShardId) -> Option<(DecisionNumber, MemberId)> {
         self.derived.pending_recovery(shard)
     }
@@ -154,7 +154,8 @@ impl ShardHandle {
         *self.log.data_shards.remote.write() = Some(remote);
     }
 
-    /// The members that serve a spread partition, or `None` if the partition is not spread.
+    /// The members that serve a spread partition, or `None` if the partition is not spread. A node that *follows a
+    /// bucket* is a read-only copy of another cluster and has all shards itself, so it names only itself.
     pub fn spread_leader(&self, id: PartitionId) -> Option<PartitionLeader> {
         let placement = self.placement(id)?;
         let map = Arc::clone(&self.shard_map().borrow());
@@ -178,10 +179,11 @@ impl ShardHandle {
         Some(PartitionLeader { node: Some(report.leader.node), epoch: placement.epoch(report.term), replicas, in_sync })
     }
 
-    /// Accepts batches for a data shard. Use it for one request only.
+    /// Returns the `Stager` that accepts batches for a data shard. Use it for one request only.
     ///
     /// # Errors
     /// `NotLeader` unless the shard is formed, and this member leads it in the term that the main shard has recorded.
+    /// Also if the shard is *abandoned*, which means that an operator has given up its records.
     pub fn stager(&self, shard: ShardId) -> Result<Stager, ProposeError> {
         if self.follows_bucket() {
             return Err(ProposeError::ReadOnly);
@@ -232,8 +234,8 @@ impl ShardHandle {
         Ok(())
     }
 
-    /// Whether the data shard has no majority without its full members. It could then not place more records, and the
-    /// deletions that free its space would wait behind them.
+    /// Whether the data shard has no majority without the members whose disks are full. It could then not place more
+    /// records, and the deletions that free its space would wait behind them.
     fn needs_full_member(&self, shard: ShardId) -> bool {
         let reports = self.member_reports();
         let is_full = |node: &NodeId| reports.get(node).is_some_and(|report| report.is_disk_full);

@@ -1,19 +1,20 @@
 //! Reports how far an erasure has come, for `daybook erase` and its status.
 //!
 //! An *erasure* removes the data of a person from every *location* that has a copy: the files of each member, its
-//! views, the sinks and the bucket. Each location does that at its own pace, and reports the last erasure that it has
-//! completed. This file combines those reports.
+//! views, the sinks and the bucket. Each location does that at its own pace, and reports the LSN of the last erasure
+//! that it has completed. These reports are not in the log; members exchange them in memory (`member_reports`).
 //!
-//! A location that must exist but has not reported counts as waiting, so an erasure never appears complete too early.
+//! For example, the erasure at LSN 900 removes a key from the topic `users`. It has one *rule* for each topic in which
+//! it removes records, so here it has one. Member 1 reports `done = 900` for the location `shard 0`, and is shown as
+//! done. Member 2 reports 700, and is shown as waiting. So is a location that must exist but has not reported, so that
+//! an erasure never appears complete too early.
 //!
-//! Topics record which other topics they are derived from. If a *changelog* or a sink has written erased rows to a
-//! topic, the server adds a further erasure for that topic, a *follow-up*, whose `parent` is the original one. A
-//! derived topic that nothing cleans is *unreached*, and is reported as out of reach together with its readers.
+//! Suppose that a sink, or a *changelog*, which writes the changes of a view, has copied the erased rows to the topic
+//! `emails`. The server then adds a further erasure for `emails`, a *follow-up*, whose `parent` is the original one. If
+//! nothing cleans such a derived topic, it is *unreached*, and is shown as out of reach together with its readers.
 //!
-//! An `Erasure` has one *rule* for each topic in which it removes records, and is identified by the LSN of its entry.
-//! The methods extend `ShardHandle` (`handle.rs`), a member's access to the replicated log. Its `derived` state has the
-//! erasures. The progress is not in that log: `log.erasures` has this member's own, and `member_reports` has what the
-//! others last sent. The *SQL process* is the child process that runs tables, views and sinks.
+//! Each location calls `ShardHandle::report_locations` with its progress. The HTTP route and the system table of
+//! erasures call `ShardHandle::erasure_locations`, which combines the reports of all members into that list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ use crate::{DefinitionKind, ShardHandle};
 const OUTSIDE: &str = "outside Daybook";
 /// The start of the location that only reminds the user of keys that the erasure may not have selected.
 const MOVED_ROWS: &str = "moved rows in topic ";
-/// The location with which the SQL process confirms that its other locations reflect an erasure.
+/// The location with which the *SQL process*, the child process that runs tables, views and sinks, confirms that its
+/// reports of those reflect an erasure.
 const VIEWS: &str = "views";
 const HISTORY_DISCARDED: &str = "the earlier versions of all rows were discarded";
 
@@ -226,6 +228,8 @@ impl ShardHandle {
         self.locations_of_erasures(lsn, |_| true)
     }
 
+    /// Lists the state of each location for the erasures in the entry `lsn` that pass `is_wanted`, and for their
+    /// follow-ups. It then adds what stays: keys, exported files, unreached topics, and copies outside Daybook.
     fn locations_of_erasures(&self, lsn: Lsn, is_wanted: fn(&Erasure) -> bool) -> Vec<ErasureLocation> {
         // The reports are read before the erasures. A location adds its follow-ups before it reports that it is done,
         // so the list then has every follow-up of a completed location.
@@ -306,6 +310,8 @@ impl ShardHandle {
         all
     }
 
+    /// The locations that `node` must report: the main shard, each data shard of which it has a replica, and [`VIEWS`]
+    /// if any table, materialized view or sink exists.
     fn required_locations(&self, node: NodeId) -> Vec<LocationReport> {
         let map = Arc::clone(&self.shard_map().borrow());
         let definitions = self.definitions();
@@ -335,9 +341,13 @@ fn related<'a>(all: &'a Erasures, catalog: &Catalog, lsn: Lsn, is_wanted: fn(&Er
 
 /// Whether the follow-up `erasure` also serves as a follow-up of `related`, although its parent is another erasure.
 ///
-/// That happens if a changelog handles two erasures at once, or if a new view rewrites the topic of a dropped one. It
-/// is true if the rewritten topic has received rows from an erased topic before the erasure there (`read_at`), if the
-/// parent is not older than that erasure, and if none of `related` has rewritten the topic already.
+/// For example, `users` has erasures at LSN 900 and 910. A changelog handles both at once, so it rewrites `emails`
+/// once, with 910 as the parent. That follow-up also completes 900. The same happens if a new view rewrites the topic
+/// of a dropped one. Three conditions must hold:
+///
+/// - The rewritten topic has received rows from an erased topic before the erasure there (`read_at`).
+/// - The parent is not older than that erasure.
+/// - None of `related` has rewritten the topic already.
 fn replaces_follow_up(all: &Erasures, catalog: &Catalog, related: &[&Erasure], erasure: &Erasure) -> bool {
     let Some(topic) = erasure.rewritten_topic().and_then(|id| catalog.topic_by_id(id)) else { return false };
     let Some(handled) = erasure.parent.and_then(|id| Some(all.get(id)?.lsn)) else { return false };

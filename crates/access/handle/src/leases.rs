@@ -1,19 +1,20 @@
-//! Takes and renews the leases under which this member runs sinks, changelogs and watermarks.
+//! Takes and renews the leases under which this member runs sinks and similar background work.
 //!
-//! A *changelog* writes the changes of a view to a topic, and a *watermark* advances the event time of a table. Such
-//! work must run on one member at a time, and the leader may lack its input. So the log has a numbered *lease* for each
-//! definition, and apply skips the proposals under a lease that has ended. A *candidate* is a member on which the
-//! definition is placed.
+//! A sink must run on one member at a time. So must a *changelog*, which writes the changes of a view to a topic, and a
+//! *watermark*, which advances the event time of a table. The leader cannot always run them, because it may lack their
+//! input. So the log has a numbered *lease* for each such SQL object (*definition*), and skips the commands that were
+//! proposed under a lease that has ended.
 //!
-//! The leader holds a lease whenever it is a candidate, and its term then replaces the renewals. Otherwise the first
-//! candidate that asks holds it for as long as it renews it. Times decide only when a lease moves. Fencing needs no clock.
+//! For example, a sink is assigned to members 2 and 3, its *candidates*, and member 1 leads. Member 2 asks first, gets
+//! lease 1, and renews it every second. If it stops doing so for five seconds, member 3 takes lease 2. A late command
+//! of member 2 names lease 1, and is skipped. So clocks decide only when a lease moves, and not which commands count.
+//!
+//! A leader that is a candidate takes the lease at once. It needs no renewals, because its commands are valid only in
+//! its term. A *standby*, which is a member in a second region, is never a candidate.
+//!
+//! The code that runs such work calls [`LeaseKeeper::poll`] regularly, and runs what that returns.
 //!
 //! Invariant: the proposals under one lease are applied in their order, or not at all.
-//!
-//! `ShardClient` (`client.rs`) reads the replicated log and proposes commands to it, and *apply* executes them. Its
-//! `leases` are the last ones that the log has granted, by definition (a stored SQL object). A `LeaseId` includes the
-//! LSN at which the definition was last `altered`. A *standby* is a member in a second region, which runs none of this
-//! work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,11 +110,11 @@ impl LeaseKeeper {
             let last = stored.get(&definition.id);
             let number = last.map_or(0, |last| last.number);
             let id = LeaseId { definition: definition.id, altered: definition.altered, number };
-            let kept =
+            let still_valid =
                 before.remove(&definition.id).filter(|lease| lease.id == id && lease.term == term && !lease.is_lost());
             // As long as no lease was ever taken, each leader has lease 0 for its term, without an entry in the log.
-            let of_term = || (term.is_some() && last.is_none()).then(|| HeldLease::new(id, term));
-            if let Some(lease) = kept.or_else(of_term) {
+            let initial_lease = || (term.is_some() && last.is_none()).then(|| HeldLease::new(id, term));
+            if let Some(lease) = still_valid.or_else(initial_lease) {
                 held.insert(definition.id, lease);
                 continue;
             }

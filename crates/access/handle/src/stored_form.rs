@@ -1,14 +1,19 @@
-//! Tells a reader that keeps copies of records, such as the column cache, whether those copies are still current.
+//! Tells a reader that keeps copies of records whether those copies are still current. One such reader is the *column
+//! cache*, which has rows in Parquet files.
 //!
-//! Compaction, scavenges and erasures remove records by rewriting segment files. Each member does that at its own time,
-//! so the log does not say when it has happened. This file lists the rewritten ranges of offsets on this member, each
-//! with a number that changes with every further rewrite.
+//! Compaction, the removal of deleted events and the erasure of a person's data all rewrite segment files. Each member
+//! does that at its own time, so the log does not say when it has happened. `ShardHandle::stored_form` therefore lists
+//! the rewritten ranges of offsets on this member.
 //!
-//! The *column cache* has copies of rows in Parquet files. A *scavenge* removes deleted events, and an *erasure* the
-//! data of a person. The methods extend `ShardHandle` (`handle.rs`), a member's access to the replicated log. `files`
-//! has the segments, and `look_at` locks the *tail* of a partition, which has its ends and the batches from
-//! `memory_start` on. A partition with a `placement` has its later records in a *data shard*, a further Raft group of
-//! which this member may have no replica.
+//! For example, the cache has copied the offsets 0 to 999, and the list was empty. Compaction then rewrites their
+//! segment. The list now has the range `0..1000` with the *generation* 1, which counts its rewrites, so the copy is out
+//! of date.
+//!
+//! The newest batches, from `memory_start` on, are in memory, in the *tail* of the partition, and are not rewritten. If
+//! a partition has a `placement`, its records from that offset on are in a *data shard*, a further Raft group. Its
+//! replicas rewrite their own files, and this member may have none of them.
+//!
+//! Two further methods tell such a reader which records need a download, and whether a batch was lost and replaced.
 
 use std::ops::Range;
 
