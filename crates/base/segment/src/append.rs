@@ -1,17 +1,19 @@
-//! Appends batches to the segment files of a partition. A checkpoint or a flush calls this with the batches that were
-//! in memory, on one thread at a time.
+//! Appends batches to the segment files of a partition.
 //!
-//! When the last segment is too large or too old, the next one is started, which is called *rolling*. The sparse index
-//! gets an entry every few KiB. Writing, syncing and *publishing*, which shows the data to readers, are separate calls,
-//! so that the caller can choose their order.
+//! New batches are first only in the log and in memory. A *checkpoint*, which makes the state durable up to one entry
+//! of the log, moves them to the files. So does a *flush* between two checkpoints. Both call this file, on one thread
+//! at a time.
 //!
-//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see.
-//! `pending` has what was appended since the last publication, `unsynced` the files that need an fsync, and `shared`
-//! the disk and the reports of damage. The `SegmentEnds` of a segment are its offsets, the valid lengths of its data
-//! and index files, and its *generation*, which counts its rewrites.
+//! For example, the last segment ends at offset 100, and a checkpoint has the batches up to 150:
 //!
-//! A *checkpoint* makes the state of the log durable up to one entry, and a *flush* only moves batches from memory to
-//! the files in between.
+//! 1. [`PartitionFiles::append`] writes them, with an index entry every few KiB. If the segment becomes too large or
+//!    too old, it starts the next one, which is called *rolling*. The new offsets and file lengths (`SegmentEnds`) are
+//!    only in `pending`. Readers use the list `visible`, which still ends at 100.
+//! 2. [`PartitionFiles::sync`] makes the files durable that step 1 has listed in `unsynced`.
+//! 3. [`PartitionFiles::publish`], in another file, moves `pending` to `visible`, so that readers see 150. After a
+//!    failure, [`PartitionFiles::discard_unpublished`] instead truncates the files to where they ended at 100.
+//!
+//! The steps are separate calls, so that the caller can choose their order.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -124,8 +126,8 @@ impl PartitionFiles {
                 pending.aged_segments += usize::from(is_aged);
                 self.begin_segment(pending, first.header.base_offset)?;
             }
-            let gain = take(&mut left, pending, roll, write_bytes_max);
-            self.write(pending, gain, bytes_per_sync)?;
+            let addition = take_fitting_batches(&mut left, pending, roll, write_bytes_max);
+            self.write(pending, addition, bytes_per_sync)?;
         }
         Ok(())
     }
@@ -170,14 +172,15 @@ impl PartitionFiles {
         let visible = self.visible.read().last().map(|segment| segment.ends);
         for ends in &pending.segments {
             match visible {
-                Some(visible) if visible.name() == ends.name() => self.cut(&visible, ends)?,
+                Some(visible) if visible.name() == ends.name() => self.truncate_segment(&visible, ends)?,
                 _ => self.remove_segment(ends)?,
             }
         }
         Ok(())
     }
 
-    fn cut(&self, to: &SegmentEnds, from: &SegmentEnds) -> Result<(), DiskError> {
+    /// Truncates the files of a segment from the lengths in `from` to those in `to`.
+    fn truncate_segment(&self, to: &SegmentEnds, from: &SegmentEnds) -> Result<(), DiskError> {
         if from.data_bytes > to.data_bytes {
             self.file(to.name(), FileKind::Data)?.set_len(to.data_bytes)?;
         }
@@ -188,7 +191,7 @@ impl PartitionFiles {
     }
 
     /// Decides whether new appends continue the last visible segment. They do not if it is damaged, is closed for a
-    /// rewrite, or is large and was rewritten before, which a `generation` above 0 shows.
+    /// rewrite, or is large and was rewritten before. Its `generation` counts its rewrites.
     fn begin(&self) -> Result<UnpublishedAppends, DiskError> {
         let Some(ends) = self.visible.read().last().map(|segment| segment.ends) else {
             return Ok(UnpublishedAppends::default());
@@ -255,10 +258,11 @@ impl PartitionFiles {
         Ok(())
     }
 
+    /// Writes the batches and their index entries to the last segment, and records its new ends in `pending`.
     fn write(
         &self,
         pending: &mut UnpublishedAppends,
-        gain: SegmentAppend<'_>,
+        addition: SegmentAppend<'_>,
         bytes_per_sync: Option<u64>,
     ) -> Result<(), DiskError> {
         let Some(ends) = pending.segments.last().copied() else { return Ok(()) };
@@ -266,13 +270,13 @@ impl PartitionFiles {
         let mut unsynced = self.unsynced.lock();
         unsynced.touch(name, FileKind::Data);
         let data = self.file(name, FileKind::Data)?;
-        write_batches(&data, &gain.batches, ends.data_bytes)?;
-        unsynced.bytes += gain.ends.data_bytes - ends.data_bytes;
+        write_batches(&data, &addition.batches, ends.data_bytes)?;
+        unsynced.bytes += addition.ends.data_bytes - ends.data_bytes;
         if bytes_per_sync.is_some_and(|limit| unsynced.bytes >= limit) {
             self.sync_file(&*data)?;
             unsynced.bytes = 0;
         }
-        if !gain.entries.is_empty() {
+        if !addition.entries.is_empty() {
             unsynced.touch(name, FileKind::Index);
             let index = if ends.index_bytes == 0 {
                 unsynced.has_new_names = true;
@@ -280,10 +284,10 @@ impl PartitionFiles {
             } else {
                 self.file(name, FileKind::Index)?
             };
-            index.write_all_at(&[IoSlice::new(&gain.entries)], ends.index_bytes)?;
+            index.write_all_at(&[IoSlice::new(&addition.entries)], ends.index_bytes)?;
         }
         if let Some(last) = pending.segments.last_mut() {
-            *last = gain.ends;
+            *last = addition.ends;
         }
         Ok(())
     }
@@ -307,7 +311,7 @@ impl Unsynced {
 }
 
 /// Takes from `left` the batches that fit in the last segment; an empty segment takes at least one.
-fn take<'a>(
+fn take_fitting_batches<'a>(
     left: &mut &'a [StampedBatch],
     pending: &mut UnpublishedAppends,
     roll: Roll,
@@ -315,7 +319,7 @@ fn take<'a>(
 ) -> SegmentAppend<'a> {
     let mut ends = *pending.segments.last().expect("append has created a segment");
     let begin = ends.data_bytes;
-    let mut gain = SegmentAppend { batches: Vec::new(), entries: Vec::new(), ends };
+    let mut addition = SegmentAppend { batches: Vec::new(), entries: Vec::new(), ends };
     while let Some((batch, rest)) = left.split_first() {
         let header = &batch.header;
         let has_room = ends.data_bytes + header.batch_bytes as u64 <= bytes_max(roll);
@@ -323,21 +327,21 @@ fn take<'a>(
         if ends.data_bytes == 0 {
             pending.first_timestamp = Some(header.max_timestamp);
         }
-        let is_full = !gain.batches.is_empty() && ends.data_bytes - begin >= write_bytes_max;
-        if !fits || is_full || gain.batches.len() == BATCHES_PER_WRITE_MAX {
+        let is_full = !addition.batches.is_empty() && ends.data_bytes - begin >= write_bytes_max;
+        if !fits || is_full || addition.batches.len() == BATCHES_PER_WRITE_MAX {
             break;
         }
         assert!(ends.next_offset <= header.base_offset, "offsets are assigned in order");
         assert_eq!(header.batch_bytes, batch.bytes.len(), "a batch is as long as its header says");
         if let Some(entry) = ends.add(header, pending.indexed_at, roll.index_interval_bytes) {
             pending.indexed_at = entry.at.into();
-            gain.entries.extend(entry.to_bytes());
+            addition.entries.extend(entry.to_bytes());
         }
-        gain.batches.push(batch);
+        addition.batches.push(batch);
         *left = rest;
     }
-    gain.ends = ends;
-    gain
+    addition.ends = ends;
+    addition
 }
 
 impl SegmentEnds {

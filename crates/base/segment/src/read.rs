@@ -1,16 +1,17 @@
 //! Finds and reads batches in the segment files of a partition, by offset or by time. Any number of threads can read
 //! while one appends.
 //!
-//! A lookup finds a nearby position in the index and then scans batch headers. The checksum does not cover base
-//! offsets, so their order is checked during the scan. Where batches have no gaps, this detects any wrong base offset.
+//! A segment has a data file with batches, and a sparse index. An `Entry` of the index has the offset and the byte
+//! position (`at`) of a batch, and the largest timestamp before it. For example, a read from offset 130:
 //!
-//! A [`View`] is one open segment. Its `ends` have its offsets and the lengths up to which its files are valid.
+//! 1. opens the segment that has this offset, as a [`View`]. Its `ends` fix the offsets and file lengths for this read;
+//! 2. finds the last entry at or before 130, such as offset 120 at byte 8192;
+//! 3. reads the batch headers from there with a [`Scan`], until a batch ends after 130;
+//! 4. returns a `FileSlice`, a range of whole batches that the caller then copies or sends.
 //!
-//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see,
-//! and `shared` has the caches and the reports of damage, from which a background task repairs segments. The index is
-//! sparse: an `Entry` has the offset and the byte position (`at`) of a batch, and the largest timestamp before it. A
-//! `FileSlice` is a range of whole batches that is not read yet. Compaction leaves *gaps* between the offsets of
-//! batches.
+//! The checksum of a batch does not cover its base offset, so the scan checks the order of these offsets. That detects
+//! any wrong one, except where compaction has left *gaps* between batches. Damage is also reported to a background task
+//! (`shared.report`), which repairs the segment.
 
 use bytes::Bytes;
 use daybook_record::{BatchError, BatchHeader, HEADER_BYTES, verify};
@@ -55,10 +56,10 @@ impl PartitionFiles {
 
         let mut scan = view.scan_from(|entry| entry.offset <= from)?;
         while headers.len() < max
-            && let Some(placed) = scan.next()?
+            && let Some(located) = scan.next()?
         {
-            if placed.header.next_offset() > from {
-                headers.push(placed.header);
+            if located.header.next_offset() > from {
+                headers.push(located.header);
             }
         }
         Ok(headers)
@@ -88,8 +89,9 @@ impl PartitionFiles {
     pub fn max_timestamp(&self, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         // If a segment begins before `from`, its largest timestamp may belong to a record before `from`.
         let begins_before = |segment: &&Segment| segment.ends.base_offset < from && segment.ends.next_offset > from;
-        let cut = |segments: &[Segment]| segments.iter().position(|s| begins_before(&s)).unwrap_or(segments.len());
-        let in_cut = self.view(cut)?.map(|view| view.latest_record_from(from)).transpose()?.flatten();
+        let partial_segment =
+            |segments: &[Segment]| segments.iter().position(|s| begins_before(&s)).unwrap_or(segments.len());
+        let in_partial = self.view(partial_segment)?.map(|view| view.latest_record_from(from)).transpose()?.flatten();
         let latest = |segments: &[Segment]| {
             let whole = |segment: &&Segment| segment.ends.base_offset >= from;
             let latest = segments.iter().filter(whole).map(|segment| segment.ends.max_timestamp).max();
@@ -97,8 +99,9 @@ impl PartitionFiles {
             segments.iter().position(is_latest).unwrap_or(segments.len())
         };
         let in_whole = self.view(latest)?.map(|view| view.latest_record()).transpose()?.flatten();
-        let is_later = |(_, timestamp): &(Offset, TimestampMs)| in_cut.is_none_or(|(_, earlier)| *timestamp > earlier);
-        Ok(in_whole.filter(is_later).or(in_cut))
+        let is_later =
+            |(_, timestamp): &(Offset, TimestampMs)| in_partial.is_none_or(|(_, earlier)| *timestamp > earlier);
+        Ok(in_whole.filter(is_later).or(in_partial))
     }
 
     /// Opens the segment whose index `choose` returns, or returns `None` if that is out of range. It chooses again if
@@ -178,18 +181,18 @@ impl View<'_> {
 
     fn read_one(&self, from: Offset) -> Result<Bytes, ReadError> {
         let mut scan = self.scan_from(|entry| entry.offset <= from)?;
-        let placed = self.first_from(&mut scan, from)?;
-        let Some(read) = scan.read_already(placed) else { return self.batch(placed) };
-        verify(read).map_err(|fault| self.damaged(placed.at, from, Damage::Batch(fault)))?;
+        let located = self.first_from(&mut scan, from)?;
+        let Some(read) = scan.read_already(located) else { return self.batch(located) };
+        verify(read).map_err(|fault| self.damaged(located.at, from, Damage::Batch(fault)))?;
         Ok(Bytes::copy_from_slice(read))
     }
 
     /// The batch that contains `from`, or the next one.
     fn first_from(&self, scan: &mut Scan<'_>, from: Offset) -> Result<LocatedBatch, ReadError> {
         let mut previous: Option<LocatedBatch> = None;
-        while let Some(placed) = scan.next()? {
-            if placed.header.next_offset() <= from {
-                previous = Some(placed);
+        while let Some(located) = scan.next()? {
+            if located.header.next_offset() <= from {
+                previous = Some(located);
                 continue;
             }
 
@@ -197,14 +200,14 @@ impl View<'_> {
             // of the earlier batch confirms where it ends. No checksum covers the base offset of the later one, so that
             // is compared with the batch after it.
             if let Some(previous) =
-                previous.filter(|previous| previous.header.next_offset() < placed.header.base_offset)
+                previous.filter(|previous| previous.header.next_offset() < located.header.base_offset)
             {
-                if placed.header.base_offset > from {
+                if located.header.base_offset > from {
                     self.data.verify(previous.at..previous.end(), previous.header.base_offset)?;
                 }
-                self.data.check_following(placed.end(), placed.header.next_offset())?;
+                self.data.check_following(located.end(), located.header.next_offset())?;
             }
-            return Ok(placed);
+            return Ok(located);
         }
 
         // The scan has checked that the last batch ends where the segment does, which is after `from`.
@@ -221,9 +224,9 @@ impl View<'_> {
         if scan.at < first.at {
             scan = self.scan(first.at, first.header.base_offset);
         }
-        while let Some(placed) = scan.next()? {
-            if placed.header.base_offset >= until {
-                return Ok((placed.at - first.at) as usize);
+        while let Some(located) = scan.next()? {
+            if located.header.base_offset >= until {
+                return Ok((located.at - first.at) as usize);
             }
         }
         Ok(usize::MAX)
@@ -247,7 +250,7 @@ impl View<'_> {
             // that offset were damaged, the reader would skip the records in between.
             let expected = scan.expected;
             match scan.next()? {
-                Some(placed) if placed.end() > limit => return Ok((placed.at, expected)),
+                Some(located) if located.end() > limit => return Ok((located.at, expected)),
                 Some(_) => {}
                 None => break,
             }
@@ -258,15 +261,17 @@ impl View<'_> {
     fn offset_for_timestamp(&self, at: TimestampMs, from: Offset) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         // Timestamps need not ascend, but their running maximum does, so all skipped records are earlier than `at`.
         let mut scan = self.scan_from(|entry| entry.max_timestamp_before < at || entry.offset <= from)?;
-        while let Some(placed) = scan.next()? {
-            if placed.header.max_timestamp < at || placed.header.next_offset() <= from {
+        while let Some(located) = scan.next()? {
+            if located.header.max_timestamp < at || located.header.next_offset() <= from {
                 // The batch is skipped because of its header, so its checksum must show that the header is right.
-                self.data.verify(placed.at..placed.end(), placed.header.base_offset)?;
+                self.data.verify(located.at..located.end(), located.header.base_offset)?;
                 continue;
             }
-            let batch = self.batch(placed)?;
+            let batch = self.batch(located)?;
             let found = daybook_record::offset_for_timestamp(&batch, at, from);
-            if let Some(found) = found.map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault))? {
+            if let Some(found) =
+                found.map_err(|fault| self.undecodable(located.at, located.header.base_offset, fault))?
+            {
                 return Ok(Some(found));
             }
         }
@@ -276,11 +281,11 @@ impl View<'_> {
     fn latest_record(&self) -> Result<Option<(Offset, TimestampMs)>, ReadError> {
         let latest = self.ends.max_timestamp;
         let mut scan = self.scan_from(|entry| entry.max_timestamp_before < latest)?;
-        while let Some(placed) = scan.next()? {
-            if placed.header.max_timestamp >= latest {
-                let batch = self.batch(placed)?;
+        while let Some(located) = scan.next()? {
+            if located.header.max_timestamp >= latest {
+                let batch = self.batch(located)?;
                 return daybook_record::latest_record(&batch)
-                    .map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault));
+                    .map_err(|fault| self.undecodable(located.at, located.header.base_offset, fault));
             }
         }
         Ok(None)
@@ -292,28 +297,28 @@ impl View<'_> {
         let mut partial = None;
         let mut whole = None::<LocatedBatch>;
         let mut scan = self.scan_from(|entry| entry.offset <= from)?;
-        while let Some(placed) = scan.next()? {
-            if placed.header.next_offset() <= from || placed.header.record_count == 0 {
+        while let Some(located) = scan.next()? {
+            if located.header.next_offset() <= from || located.header.record_count == 0 {
                 continue;
             }
-            if placed.header.base_offset < from {
-                partial = Some(placed);
-            } else if whole.is_none_or(|whole| placed.header.max_timestamp > whole.header.max_timestamp) {
-                whole = Some(placed);
+            if located.header.base_offset < from {
+                partial = Some(located);
+            } else if whole.is_none_or(|whole| located.header.max_timestamp > whole.header.max_timestamp) {
+                whole = Some(located);
             }
         }
 
         let mut latest: Option<(Offset, TimestampMs)> = None;
-        for placed in partial.into_iter().chain(whole) {
-            let found = daybook_record::latest_record_from(&self.batch(placed)?, from);
-            let found = found.map_err(|fault| self.undecodable(placed.at, placed.header.base_offset, fault))?;
+        for located in partial.into_iter().chain(whole) {
+            let found = daybook_record::latest_record_from(&self.batch(located)?, from);
+            let found = found.map_err(|fault| self.undecodable(located.at, located.header.base_offset, fault))?;
             latest = found.filter(|found| latest.is_none_or(|latest| found.1 > latest.1)).or(latest);
         }
         Ok(latest)
     }
 
-    pub(crate) fn batch(&self, placed: LocatedBatch) -> Result<Bytes, ReadError> {
-        self.slice(placed, placed.end(), placed.header.next_offset()).to_bytes()
+    pub(crate) fn batch(&self, located: LocatedBatch) -> Result<Bytes, ReadError> {
+        self.slice(located, located.end(), located.header.next_offset()).to_bytes()
     }
 
     /// A scan from the last indexed batch for which `below` holds, or from the start of the segment.
@@ -362,7 +367,7 @@ impl View<'_> {
     }
 
     /// Parses the batch that begins with `bytes`, which may be incomplete. The batch must end at or before `end`.
-    fn placed(&self, bytes: &[u8], at: u64, end: u64) -> Result<LocatedBatch, Damage> {
+    fn parse_header(&self, bytes: &[u8], at: u64, end: u64) -> Result<LocatedBatch, Damage> {
         let header = BatchHeader::read(bytes).map_err(Damage::Batch)?;
         if header.batch_bytes as u64 > end - at {
             return Err(Damage::Overlong { batch_bytes: header.batch_bytes });
@@ -386,22 +391,23 @@ impl View<'_> {
 pub(crate) struct Scan<'a> {
     view: &'a View<'a>,
     pub at: u64,
-    /// The next batch begins there, or later if not `exact`.
+    /// The base offset that the next batch must have. Unless `exact` is set, it can also have a later one.
     expected: Offset,
     exact: bool,
+    /// A buffer with the bytes of the data file from `window_at` on.
     window: Vec<u8>,
     window_at: u64,
 }
 
 impl Scan<'_> {
     pub(crate) fn next(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
-        let placed = self.peek()?;
-        if let Some(placed) = placed {
-            self.at = placed.end();
-            self.expected = placed.header.next_offset();
+        let located = self.peek()?;
+        if let Some(located) = located {
+            self.at = located.end();
+            self.expected = located.header.next_offset();
             self.exact = false;
         }
-        Ok(placed)
+        Ok(located)
     }
 
     fn peek(&mut self) -> Result<Option<LocatedBatch>, ReadError> {
@@ -415,24 +421,24 @@ impl Scan<'_> {
             return Ok(None);
         }
         let at = self.at;
-        let placed = view.placed(self.header_bytes()?, at, end.data_bytes);
-        let placed = placed.map_err(|damage| view.damaged(self.at, self.expected, damage))?;
-        let found = placed.header.base_offset;
+        let located = view.parse_header(self.header_bytes()?, at, end.data_bytes);
+        let located = located.map_err(|damage| view.damaged(self.at, self.expected, damage))?;
+        let found = located.header.base_offset;
         let follows = if self.exact { found == self.expected } else { found >= self.expected };
         if !follows {
             return Err(view.damaged(self.at, self.expected, Damage::Order { found, expected: self.expected }));
         }
-        if placed.header.next_offset() > end.next_offset {
-            let damage = Damage::End { found: placed.header.next_offset(), expected: end.next_offset };
+        if located.header.next_offset() > end.next_offset {
+            let damage = Damage::End { found: located.header.next_offset(), expected: end.next_offset };
             return Err(view.damaged(self.at, self.expected, damage));
         }
-        Ok(Some(placed))
+        Ok(Some(located))
     }
 
     /// The whole batch, if it was read with the headers.
-    fn read_already(&self, placed: LocatedBatch) -> Option<&[u8]> {
-        let from = usize::try_from(placed.at.checked_sub(self.window_at)?).ok()?;
-        self.window.get(from..)?.get(..placed.header.batch_bytes)
+    fn read_already(&self, located: LocatedBatch) -> Option<&[u8]> {
+        let from = usize::try_from(located.at.checked_sub(self.window_at)?).ok()?;
+        self.window.get(from..)?.get(..located.header.batch_bytes)
     }
 
     /// One header's worth of bytes at `self.at`, or the rest of the segment if that is shorter.
@@ -442,8 +448,9 @@ impl Scan<'_> {
         let window = self.window_at..self.window_at + self.window.len() as u64;
         if self.at < window.start || self.at + wanted as u64 > window.end {
             // After a batch larger than the window, the next may be too, and only its header is wanted.
-            let hop = !self.window.is_empty() && self.at.saturating_sub(self.window_at) > WINDOW_BYTES as u64;
-            let bytes = if hop { wanted } else { left.min(WINDOW_BYTES) };
+            let reads_only_header =
+                !self.window.is_empty() && self.at.saturating_sub(self.window_at) > WINDOW_BYTES as u64;
+            let bytes = if reads_only_header { wanted } else { left.min(WINDOW_BYTES) };
             self.window.resize(bytes, 0);
             self.window_at = self.at;
             self.view.data.fill(&mut self.window, self.at, self.expected)?;

@@ -1,16 +1,17 @@
-//! Restores the original content of a damaged segment while the shard runs.
+//! Restores the original content of a damaged segment while the node runs. A background task calls
+//! [`PartitionFiles::reconstruct`] for each segment in which a reader or the periodic check has found damage.
 //!
-//! The entries of the index divide the data into *extents*, which are runs of whole batches. Only damaged extents come
-//! from the bucket or from other members. They must fit exactly, because another member can have compacted further, and
-//! a mixture of both states could keep a record without its tombstone. The new file replaces the old one under the same
-//! name and length, so no checkpoint is involved, and a crash leaves one of the two.
+//! The entries of the index divide the data file into *extents*, which are runs of whole batches. For example, the
+//! extent with the offsets 120 to 159 is at the bytes 8192 to 12288, and has a wrong checksum. These batches are
+//! fetched from the bucket or from another member, and written to a temporary file at the same position. The intact
+//! extents are copied from the old file. If only the index is damaged, it is computed from the data.
 //!
-//! `PartitionFiles` has the files of one partition. Its `visible` segments are those that readers see, each with a
-//! cache of earlier reads (`seen`). `pending` has the appends that are not visible yet, and its lock excludes further
-//! ones. `shared` has the disk, the cached descriptors (`handles`) and index blocks, and the list of `damaged`
-//! segments. `SegmentEnds` are the offsets of a segment and the lengths of its two files, as the last *checkpoint*, the
-//! durable record of the log's state, lists them. A `BatchCheck` verifies the checksums and the order of batches as
-//! their bytes arrive.
+//! The fetched batches must fill exactly those bytes. Another member can have compacted further, and a mixture of both
+//! states could keep a record without its tombstone.
+//!
+//! The new file replaces the old one under the same name and length. So the offsets and lengths (`SegmentEnds`) that
+//! the last *checkpoint*, the durable record of the log's state, has for the segment stay true. A crash leaves one of
+//! the two files.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -91,6 +92,8 @@ impl PartitionFiles {
 }
 
 impl Reconstruction<'_> {
+    /// Repairs the data file and then the index, as far as necessary. It then discards what readers have cached about
+    /// the segment (`handles`, `index_blocks`, `seen`), and removes its report of damage.
     fn run(&self, index_interval_bytes: u64) -> Result<u64, ReconstructError> {
         let Self { files, ends, .. } = self;
         let mut replaced = 0;
@@ -129,6 +132,7 @@ impl Reconstruction<'_> {
             .is_some())
     }
 
+    /// Replaces the data file if any extent is damaged, and returns the size of those extents.
     fn repair_data(&self) -> Result<u64, ReconstructError> {
         let disk = &self.files.shared.disk;
         let old = unless_damaged(disk.open(&self.path))?;
@@ -157,7 +161,7 @@ impl Reconstruction<'_> {
         Ok(damaged.iter().map(|extent| extent.bytes.end - extent.bytes.start).sum())
     }
 
-    /// Adjacent ones are joined.
+    /// Verifies each extent of `file`, and returns the damaged ones. Adjacent ones are joined.
     fn damaged_extents(&self, file: &dyn DiskFile) -> Result<Vec<Extent>, ReconstructError> {
         let mut damaged = Vec::<Extent>::new();
         let mut unreadable_to = 0;
@@ -185,7 +189,7 @@ impl Reconstruction<'_> {
         Ok(damaged)
     }
 
-    /// Uses the entries of the index that are intact, if any.
+    /// Divides the segment at the intact entries of its index. Without any, the whole segment is one extent.
     fn extents(&self) -> Vec<Extent> {
         let mut index = vec![0; self.ends.index_bytes as usize];
         let _ = self.files.file(self.ends.name(), FileKind::Index).and_then(|file| file.read_at(&mut index, 0));
@@ -225,7 +229,9 @@ impl Reconstruction<'_> {
         Err(ReconstructError::Different { offset: extent.offsets.start })
     }
 
-    /// Returns whether the batches of the members fit. Where one member fails, the next continues.
+    /// Fetches the batches of `extent` into `new`, beginning with `member`. If a member fails, the next one continues.
+    /// `BatchCheck` verifies checksums and order as the bytes arrive. Returns whether the batches fill the extent
+    /// exactly.
     fn fetch(&self, extent: &Extent, new: &dyn DiskFile, mut member: usize) -> Result<bool, ReconstructError> {
         let mut check = BatchCheck::new(extent.bytes.clone(), extent.offsets.start);
         let mut failures = 0;
@@ -296,7 +302,8 @@ impl Reconstruction<'_> {
         })
     }
 
-    /// Excludes appends, trims and removals during `change`. An append can have begun before the report.
+    /// Runs `change` unless the segment has changed or is growing: an append that has begun before the report of damage
+    /// can still be `pending`. The lock of `pending` excludes appends, trims and removals meanwhile.
     fn if_unchanged<T>(&self, change: impl FnOnce() -> Result<T, DiskError>) -> Result<T, ReconstructError> {
         let pending = self.files.pending.lock();
         let name = self.ends.name();

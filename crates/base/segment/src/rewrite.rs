@@ -1,23 +1,19 @@
-//! Rewrites a segment without obsolete records, for scavenging, compaction and erasure. The caller decides which
-//! records to remove or change.
+//! Rewrites segments without obsolete records. Compaction, the removal of deleted events and the erasure of a person's
+//! data call this, each with a [`RewriteFilter`] that decides which records to remove or change.
 //!
-//! A rewritten segment is a new pair of files with the next generation number. It spans its first to its last batch, so
-//! it is read, checked and indexed like any other. Removed records leave gaps between segments, between batches or
-//! within a batch. A segment with no records left is deleted. The partition's last batch stays or becomes a *filler*, a
-//! batch that only occupies its offsets, so the end offset does not change. Adjacent segments can be merged, so that
-//! small segments do not accumulate.
+//! For example, a segment has the offsets 0 to 99, and the filter rejects 10 to 59:
 //!
-//! A segment is closed while it is rewritten; concurrent appends start a new segment.
+//! 1. A first pass estimates the savings. If they are too small, nothing happens.
+//! 2. The segment is *closed* (`rewrites.running`), so that concurrent appends start a new one.
+//! 3. The remaining batches go to a new pair of files with the next *generation* number. They keep their offsets, so 10
+//!    to 59 become a gap. The result waits in `rewrites.done`, and `shared.rewritten` lists the partition.
+//! 4. The next *checkpoint*, the durable list of all segments, *adopts* the result: it lists the new files instead of
+//!    the old ones. Only then does the new segment become `visible` to readers.
 //!
-//! Readers see the result only after a checkpoint has *adopted* it, which means that it lists the new files. A *run* is
-//! a series of adjacent segments that become one.
+//! A segment with no records left is deleted. But the end offset of the partition must not change, so its last batch
+//! stays or becomes a *filler*, a batch that only occupies its offsets.
 //!
-//! A *scavenge* removes deleted events, and an *erasure* the data of a person. A *checkpoint* is the periodic, durable
-//! record of the log's state, which lists the segments of each partition.
-//!
-//! The methods extend `PartitionFiles`, the files of one partition. Its `visible` segments are those that readers see,
-//! and `pending` has the appends of a running checkpoint. `rewrites` has the segments whose rewrite is `running`, and
-//! those that are `done` but not visible yet. `shared.rewritten` tells the next checkpoint which partitions have any.
+//! Adjacent segments, a *run*, can be rewritten into one, so that small segments do not accumulate.
 
 mod progress;
 mod repair;
@@ -254,6 +250,8 @@ impl PartitionFiles {
         rewrites.running.contains(&segment) || rewrites.closing == Some(segment) || rewrites.is_done(segment)
     }
 
+    /// Writes the next generation of the closed segments, and leaves it for the next checkpoint. The new files are
+    /// removed again if they save too little, or if an old segment was trimmed meanwhile, which gives `None`.
     fn write_replacement<S: RewriteFilter>(
         &self,
         old: &[Segment],
@@ -416,13 +414,14 @@ fn each_batch<S: RewriteFilter>(
         let bytes = view.batch(placed)?;
         let is_last = keeps_last && placed.end() == view.ends.data_bytes;
         let left = remainder(header, bytes, is_last, record_filter).map_err(RewriteError::RewriteFilter)?;
-        let step = each(left)?;
-        let BatchOutcome::Wrote(written) = step else { return Ok(()) };
+        let outcome = each(left)?;
+        let BatchOutcome::Wrote(written) = outcome else { return Ok(()) };
         record_filter.worked(header.batch_bytes as u64 + written).map_err(RewriteError::RewriteFilter)?;
     }
     Ok(())
 }
 
+/// Applies the filter to one batch. `is_last` says that it is the last batch of the partition.
 fn remainder<S: RewriteFilter>(
     header: BatchHeader,
     bytes: Bytes,
