@@ -1,18 +1,19 @@
-//! Repairs the topic of a captured table: compares it with a second copy of the table, and publishes the difference.
+//! Repairs the topic into which a source copies a database table: compares it with a second copy of the table, and
+//! publishes the difference.
 //!
 //! Some changes are not in the log of a database, such as `DROP PARTITION`. The source must then read the table again.
 //! If it wrote that copy to the topic, views would see a half-empty table, and sinks would send every row again.
 //!
-//! The *capture*, which reads the database, passes its output on in *steps*. [`Comparer::filter`] sees each step before
-//! it is written to the log:
+//! For example, the topic has the keys 1, 2 and 3, and a dropped partition had key 1. The *capture*, which reads the
+//! database, passes its records on in units that are called *steps*. The source calls [`Comparer::filter`] for each
+//! step, before the `StepWriter` writes it to the log:
 //!
-//! 1. When a step first lists a table as being compared, a *comparison* begins.
-//! 2. The rows of the second copy, and the changes that it lacks, go to temporary files instead of the topic.
+//! 1. When a step first lists the table as being compared, a *comparison* begins.
+//! 2. The second copy (keys 2 and 3), and the changes that it lacks, go to temporary files instead of the topic. The
+//!    `destination` of a record says whether it is for the topic, for the copy or for both.
 //! 3. Meanwhile, the records of the topic are read into other files.
-//! 4. When the copy equals the table, both sides are merged by key. The rows that differ are added to the step, so they
-//!    become visible at one LSN.
-//!
-//! For example, the topic has the keys 1, 2 and 3, and a dropped partition had key 1. The difference is one deletion.
+//! 4. When the copy equals the table, the step lists it with a `template` for building records. Both sides are merged
+//!    by key. The difference, a deletion of key 1, is added to that step, so it becomes visible at one LSN.
 //!
 //! If the rows in the topic are out of date, the comparison *holds* the changes of its table: only the copy gets them.
 //! Applying them to the old rows would give a state that the database never had. If a view or a sink combines that
@@ -23,12 +24,6 @@
 //! that begins the copy again, so the temporary files need not survive a crash.
 //!
 //! Invariant: while a comparison holds changes back, no record reaches its topic.
-//!
-//! A table is *captured* if a source copies it into a topic, and that topic is *complete* if it has all its rows. The
-//! `StepWriter` (`writer.rs`) writes the steps. Its `refused` topics are those whose records it omits after an error,
-//! until the capture has stopped their tables. The `destination` of a record says whether it is for the topic, for the
-//! second copy or for both, and `NewCopy` marks the beginning of that copy. A listed table has a `template`, which
-//! builds the records of its difference, only in the step that finishes its comparison.
 
 mod difference;
 mod rows;
@@ -141,7 +136,7 @@ impl Comparer {
         let changes_topics = step.topics.is_some() || !finished.is_empty();
         self.listed = step.topics.take().or(self.listed.take());
 
-        self.keep_copies(writer, &step.records).await?;
+        self.add_to_copies(writer, &step.records).await?;
         step.records.retain(|record| record.destination.reaches_topic() && !self.holds(&record.topic));
 
         if !finished.is_empty() {
@@ -164,7 +159,7 @@ impl Comparer {
             self.hold_progress(step, is_held);
         }
         if changes_topics {
-            self.pass_topics();
+            self.update_passed_topics();
         }
         if !step.is_open && std::mem::take(&mut self.has_new_topics) {
             step.topics = self.passed.clone();
@@ -183,7 +178,8 @@ impl Comparer {
         Ok(())
     }
 
-    /// The complete topics whose changes wait while those of other topics continue.
+    /// The topics whose changes are held while those of other topics continue. Only *complete* topics count, which are
+    /// those that have all rows of their tables.
     pub fn lagging_topics(&self) -> BTreeSet<String> {
         let held = self.comparisons.iter().filter(|(topic, comparison)| comparison.is_complete && self.holds(topic));
         let listed = self.listed.as_deref().unwrap_or_default();
@@ -193,7 +189,9 @@ impl Comparer {
         held.map(|(topic, _)| topic.clone()).collect()
     }
 
-    /// A comparison ends early if its table stops or is dropped. That step can still have changes that were to be held.
+    /// A comparison ends without a difference if its table stops or is dropped, and the step then no longer lists it.
+    /// That step can still have changes of the table. If the comparison held changes, this removes them, so that they
+    /// do not reach the outdated rows.
     fn omit_changes_of_abandoned(&self, step: &mut CaptureStep) {
         if !self.comparisons.is_empty() {
             let listed = BTreeSet::from_iter(step.comparisons.iter().map(|table| table.topic.as_str()));
@@ -293,14 +291,18 @@ impl Comparer {
         });
     }
 
-    /// A capture lists a table as incomplete during every copy, but the topic of a compared table is as it was before.
-    fn pass_topics(&mut self) {
+    /// Computes `passed` from `listed`. The capture lists a table as incomplete during every copy. But a second copy
+    /// does not touch the topic, so a compared topic keeps the state that it had when its comparison began.
+    fn update_passed_topics(&mut self) {
         let Some(listed) = &self.listed else { return };
         let passed: CapturedTopics = if self.comparisons.is_empty() {
             Arc::clone(listed)
         } else {
-            let kept = |topic: &String| self.comparisons.get(topic).map(|comparison| comparison.is_complete);
-            listed.iter().map(|(topic, is_complete)| (topic.clone(), kept(topic).unwrap_or(*is_complete))).collect()
+            let was_complete = |topic: &String| self.comparisons.get(topic).map(|comparison| comparison.is_complete);
+            listed
+                .iter()
+                .map(|(topic, is_complete)| (topic.clone(), was_complete(topic).unwrap_or(*is_complete)))
+                .collect()
         };
         if self.passed.as_ref() != Some(&passed) {
             self.passed = Some(passed);
@@ -308,8 +310,8 @@ impl Comparer {
         }
     }
 
-    /// Adds records to the copies of their tables.
-    async fn keep_copies(&mut self, writer: &mut StepWriter, records: &[Record]) -> Result<(), CaptureError> {
+    /// Adds records to the second copies of their tables, and reads a proportional part of their topics.
+    async fn add_to_copies(&mut self, writer: &mut StepWriter, records: &[Record]) -> Result<(), CaptureError> {
         if self.comparisons.is_empty() {
             return Ok(());
         }
@@ -347,6 +349,7 @@ impl Comparer {
         Ok(())
     }
 
+    /// Moves the largest set of rows to the temporary file, until the rest fits in [`MEMORY_BYTES_MAX`].
     fn limit_memory(&mut self, writer: &mut StepWriter) -> Result<(), CaptureError> {
         loop {
             let mut sorters = Vec::new();
@@ -364,7 +367,8 @@ impl Comparer {
         }
     }
 
-    /// Gives a comparison up. A table whose rows are out of date must then stop.
+    /// Gives a comparison up. If it holds changes, the rows in its topic are out of date, so the topic is *refused*:
+    /// the writer omits its records until the capture has stopped the table.
     fn fail(&mut self, writer: &mut StepWriter, topic: &str, error: CaptureError) -> Result<(), CaptureError> {
         let Some(comparison) = self.comparisons.get_mut(topic) else { return Ok(()) };
         comparison.stored = TopicRows::default();
@@ -373,6 +377,8 @@ impl Comparer {
         if comparison.reason.holds_changes() { writer.refuse(topic, error) } else { Ok(()) }
     }
 
+    /// Ends a comparison: reads the rest of the topic, computes the difference, and adds it to `step` if it is to be
+    /// published. The statements that wait for a published difference get their replies later, in [`Self::answer`].
     async fn finish(
         &mut self,
         writer: &mut StepWriter,
@@ -413,6 +419,8 @@ impl Comparer {
         Ok(())
     }
 
+    /// Computes the difference between the topic (`stored`) and the second copy (`copied`). Fails if the topic is
+    /// refused, or if the copy has failed or has a `doubt`, such as a record that could not be decoded.
     async fn merge(
         &mut self,
         writer: &StepWriter,

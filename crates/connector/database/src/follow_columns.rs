@@ -1,23 +1,14 @@
-//! Alters the SQL tables of a source when the columns of their tables change in the database.
+//! Alters the SQL tables of a source when the columns of their tables change in the database (*upstream*).
 //!
 //! After `ALTER TABLE orders ADD note text` in PostgreSQL, the table `orders` in Daybook must get that column too. The
-//! writer calls the [`ColumnFollower`] before it writes each *step*, which is one unit of the source's output. The
-//! follower also renames tables, and creates those that a sink needs.
+//! *capture* reads the database, and passes its records on in *steps*. The main loop of the source calls
+//! [`ColumnFollower::prepare`] before it writes each step, and waits for the next one in [`ColumnFollower::next_step`].
+//! The follower also renames tables, and creates those that a sink needs.
 //!
 //! The columns always come from the current catalog of the database, so a source that is behind cannot return a table
-//! to an earlier definition. The definition can therefore be ahead of the rows. It then has a *lag*: a range of LSNs,
-//! stored in the definition, at which sinks do not send the table. The lag ends when the table has everything that the
-//! database had committed at that time.
-//!
-//! The *capture* is the part of the source that reads the database, which is called *upstream*. Its *progress* is the
-//! state from which it would restart. That includes the *lineage*, which maps the names in the source's options to the
-//! present names of tables and columns.
-//!
-//! A `CapturedTable` is the definition of a SQL table that a source fills. It `is_missing` if the source no longer
-//! captures its upstream table. A *schema version* of a topic lists the names and ids that the columns had at one time.
-//! `table.follow` returns the definition with the upstream columns, or `None` if nothing changes. `note_same_table`
-//! records that two topics have rows of one table, so that erasing a person's data reaches both. `first_name` is the
-//! name of the source before any rename.
+//! to an earlier definition. The definition can therefore be ahead of the rows. For example, `orders` gets `note` at
+//! LSN 500, but the source has all that the database had committed by then only at LSN 620. The definition stores this
+//! range of LSNs as its *lag*, and sinks do not send the table at those LSNs. The lag is *open* until its end is known.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,7 +48,8 @@ pub(crate) struct ColumnFollower<'a> {
     source: DatabaseSource,
     definitions: watch::Receiver<Arc<Definitions>>,
     catalog: CatalogReader,
-    /// The progress of the capture when its columns last changed.
+    /// The state from which the capture would restart, as of its last change of columns. It includes the *lineage*,
+    /// which maps the names in the options of the source to the present names of tables and columns.
     progress: Bytes,
     /// The SQL tables that were created up to this LSN have been checked against upstream since that change of columns.
     compared: Lsn,
@@ -125,7 +117,8 @@ impl<'a> ColumnFollower<'a> {
     }
 
     /// Alters the tables so that they can read the records of `step`. `has_new_versions` says whether that step has
-    /// changed the schema versions of a topic.
+    /// changed the *schema versions* of a topic, each of which lists the names and ids that the columns had at one
+    /// time.
     pub async fn prepare(
         &mut self,
         capture: &mut impl Changes,
@@ -170,6 +163,8 @@ impl<'a> ColumnFollower<'a> {
         self.update_lags(None).await
     }
 
+    /// Renames the SQL tables after their upstream tables. It first records which topics have rows of the same table,
+    /// so that erasing the data of a person reaches all of them.
     async fn follow_names(&mut self) -> Result<(), CaptureError> {
         for (topic, other) in self.source.related_topics() {
             note_same_table(self.context.shard(), &topic, &other).await?;
@@ -177,6 +172,7 @@ impl<'a> ColumnFollower<'a> {
         rename_tables(&self.context, &self.catalog).await
     }
 
+    /// Creates the SQL tables that sinks need and that do not exist yet.
     async fn create_tables(&mut self) -> Result<(), CaptureError> {
         tables_for_sinks::bind_options(&self.context, &self.source, &self.catalog.current()).await?;
         let wanted = tables_for_sinks::wanted(&self.context, &self.source, &self.catalog.current());
@@ -219,8 +215,11 @@ impl<'a> ColumnFollower<'a> {
         Ok(())
     }
 
-    /// Updates the tables that were not compared since the last change. Connects upstream only if there are any.
-    /// Returns `false` if a statement has changed one of them meanwhile.
+    /// Gives the upstream columns to the SQL tables that were not checked since the last change. Connects upstream only
+    /// if there are any. Returns `false` if a statement has changed one of them meanwhile.
+    ///
+    /// A table that the source no longer captures is marked as missing. One whose new topic is still being copied is
+    /// left for a later call. For the others, `table.follow` returns the new definition, or `None` if nothing changes.
     async fn follow_columns(&mut self) -> Result<bool, CaptureError> {
         self.awaited.clear();
         self.former.clear();
@@ -324,6 +323,7 @@ impl<'a> ColumnFollower<'a> {
         pending.map(|(definition, table)| (Arc::clone(definition), table.clone())).collect()
     }
 
+    /// The SQL tables that this source fills. They refer to it by the name that it had before any rename.
     fn tables<'d>(
         &self,
         definitions: &'d SqlCatalog,

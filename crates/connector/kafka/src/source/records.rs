@@ -1,21 +1,18 @@
-//! Copies the records of another Kafka cluster to the same offsets in the local topics.
+//! Copies the records of another Kafka cluster (*upstream*) to the same offsets in the local topics.
 //!
-//! One fetcher for each upstream broker reads committed batches, from the ends of the local partitions on. It removes
-//! the producer from each batch header, and does not decode the records. Aborted records, markers and compacted records
-//! leave gaps in the offsets, which the local log fills with commit markers.
+//! [`Mirror`], one run of the Kafka source, calls `follow_records` with the partitions of each upstream broker. One
+//! fetcher for each broker then reads committed batches, and proposes each response as one write to the log, a *step*.
 //!
-//! The source stops if the upstream log was truncated, or if records or tombstones were removed before it read them.
-//! The option `skip_lost_records` accepts the second kind of loss.
+//! For example, a local partition ends at 100, so its [`Cursor`] fetches from there. The response has committed records
+//! at 100 to 109, and an aborted transaction with its marker at 110 to 115. The first batch is copied without its
+//! producer, and is not decoded. The local log fills 110 to 115 with a commit marker, and the cursor moves to 116.
 //!
-//! A *step* is one write to the log. `Origins` is what the source stores about each upstream topic, such as its leader
-//! epochs. `caught_up` is a time at which the copy had all stable records. A missing offset can have been a tombstone
-//! only if that time is longer ago than `delete.retention.ms`.
+//! The source stops if the upstream log was truncated. To detect that after a restart, it stores the leader epoch of
+//! the last copied batch in its `Origins`, which have one entry for each upstream topic.
 //!
-//! These are methods of [`Mirror`] (`mirror.rs`), one run of the source. *Upstream* is the other cluster, and the
-//! `Layout` lists its partitions by their leaders. `context.shard()` reads the local partitions. `writer.submit`
-//! proposes a step together with a change of the origins, and does not wait for it. `observed` collects what the status
-//! shows. Notifying `outdated` makes the source read the upstream metadata again, and restart the fetchers if the
-//! layout has changed.
+//! It also stops if records or tombstones were removed before it read them, unless the option `skip_lost_records` is
+//! set. An offset that compaction has removed can have been a tombstone only if the copy has been behind for longer
+//! than `delete.retention.ms`. So the origins also have `caught_up`, a time at which the copy had all stable records.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -88,6 +85,8 @@ impl Mirror<'_> {
         pending().await
     }
 
+    /// Fetches from one broker until an error occurs. If a partition has a retriable error, it notifies `outdated`,
+    /// which makes the source read the upstream metadata again, and restart the fetchers if a leader has changed.
     async fn follow_leader(&self, address: &str, mut cursors: Vec<Cursor<'_>>) -> Result<Infallible, CaptureError> {
         let mut wire = Wire::connect(address, self.options.wire.clone()).await.map_err(kafka_failed)?;
         let mut in_flight = VecDeque::new();
@@ -115,6 +114,8 @@ impl Mirror<'_> {
         }
     }
 
+    /// Proposes one response as a step, with the new epochs and times of the origins. Each element of `fetched` has the
+    /// index of its cursor, and `sent` is the time of the request. `None` if there is nothing to store.
     async fn append_fetched(
         &self,
         cursors: &mut [Cursor<'_>],
@@ -232,6 +233,8 @@ impl Mirror<'_> {
         Ok((cursor.offset > offset).then_some(MirrorAppend { batches, ..cursor.append() }))
     }
 
+    /// Returns the committed batches after the cursor, without their producers, and advances the cursor. It notes the
+    /// first offset that compaction has removed, and fails if a batch contradicts what is already copied.
     fn copy_batches(&self, cursor: &mut Cursor<'_>, batches: CommittedBatches) -> Result<Vec<u8>, CaptureError> {
         let mut copy = Vec::with_capacity(batches.bytes());
         let mut records = 0;
@@ -274,27 +277,27 @@ impl Mirror<'_> {
     /// Handles a position that the upstream partition does not have.
     async fn skip_to_start(&self, cursor: &mut Cursor<'_>) -> Result<Option<MirrorAppend>, CaptureError> {
         let upstream = TopicPartition::new(cursor.of.topic.as_str(), cursor.of.local.index);
-        let held = self.options.connect().await?.offset_range(&upstream).await.map_err(kafka_failed)?;
+        let upstream_range = self.options.connect().await?.offset_range(&upstream).await.map_err(kafka_failed)?;
         // If the copy has a later leader epoch than the upstream partition, that partition has lost its history.
         let is_newer = cursor.of.leader_epoch != NO_EPOCH && cursor.epoch > cursor.of.leader_epoch;
-        if cursor.offset > held.end || is_newer {
-            return Err(cursor.truncated(held.end.min(cursor.offset)));
+        if cursor.offset > upstream_range.end || is_newer {
+            return Err(cursor.truncated(upstream_range.end.min(cursor.offset)));
         }
-        if cursor.offset >= held.start {
+        if cursor.offset >= upstream_range.start {
             return Err(cursor.refused(KafkaCode::OFFSET_OUT_OF_RANGE));
         }
 
         self.accept_loss(format!(
             "offsets {} to {} of {cursor} were deleted before they were copied",
             cursor.offset,
-            held.start.0 - 1
+            upstream_range.start.0 - 1
         ))?;
 
         // The first remaining batch can begin before the upstream start. So the local partition is not extended now,
         // but with that batch, unless no batch remains.
-        cursor.offset = held.start;
+        cursor.offset = upstream_range.start;
         cursor.epoch = NO_EPOCH;
-        Ok(held.is_empty().then(|| cursor.append()))
+        Ok(upstream_range.is_empty().then(|| cursor.append()))
     }
 }
 
