@@ -1,22 +1,23 @@
 //! Follows `ALTER TABLE` in the binlog, so that the source knows which columns each table had at the position that it
 //! is reading.
 //!
-//! MySQL's catalog shows only the present, which can be several migrations later. So the source keeps
-//! [`NumberedColumns`] for each table. This file applies each statement to them, takes new types from the catalog, and
-//! checks everything when the binlog has reached that reading of the catalog. A table is copied again and *compared*
-//! with its topic only if its values can have changed.
+//! MySQL's *catalog* (`information_schema`) shows only the present, which can be several migrations later. So the
+//! source keeps its own [`NumberedColumns`] for each table, in `progress`, the state that is stored for a restart.
+//!
+//! For example, [`Capture`], the running source, reads `ALTER TABLE orders ADD note text` at position 400:
+//!
+//! 1. [`Capture::alter_columns`] adds `note` to the known columns, without a type.
+//! 2. After the transaction, the source reads the catalog. [`Capture::define_columns`] takes the type from there, and
+//!    notes that the binlog now ends at 900.
+//! 3. At position 900, the source has read every statement that this catalog can show. [`Capture::confirm_columns`]
+//!    checks that the known columns agree with it.
+//!
+//! If a step finds that values can have changed, it gets a `ComparisonReason`, of which the highest counts. The table
+//! is then *compared*: it is copied again, and its topic gets the difference. That also happens after a *misfit*, which
+//! is a statement or a description in the binlog that contradicts the known columns. With `snapshot = 'never'`, the
+//! source starts no comparison by itself.
 //!
 //! Invariant: a copy begins only when the binlog has reached the catalog, so both have the same names for its columns.
-//!
-//! Each function of [`NumberedColumns`] returns a `ComparisonReason` if a comparison is needed. The reasons are
-//! ordered, and the highest counts. A *misfit* is a statement or a description in the binlog that contradicts the known
-//! columns. An *outbox* is a table whose rows become events, and is never compared.
-//!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! `progress` is the state that is stored with the records for a restart, and has the columns of each table.
-//! `progress.compare` schedules a comparison. `catalog` is the last reading of `information_schema`, and
-//! `binlog.position` is how far the binlog is read. `cascades` computes the changes that foreign keys make, from an
-//! index of the rows of each child table. With `snapshot = 'never'`, the source starts no comparison by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -148,7 +149,9 @@ impl Capture {
     }
 
     /// Stores the new columns of a table, and discards what was derived from the old ones: its descriptions in the
-    /// binlog (`mapped`), the snapshot of its copy, and its index for cascades. With a `reason`, the table is compared.
+    /// binlog (`mapped`), the snapshot of its copy, and the index of its rows for following foreign keys (`cascades`).
+    ///
+    /// With a `reason`, the table is compared, unless it is the *outbox*, whose rows become events.
     fn set_columns(&mut self, name: &TableName, columns: NumberedColumns, reason: Option<ComparisonReason>) {
         if reason.is_none() && self.columns_of(name) == Some(&columns) {
             return;

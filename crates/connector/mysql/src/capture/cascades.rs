@@ -9,26 +9,21 @@
 //! 3. Each row that is found becomes a record. It can be a parent too, and its firings run before the next row, as in
 //!    InnoDB.
 //!
-//! The *plan* says which foreign keys the source can follow (see `foreign_keys`). It comes from the catalog, which can
-//! be ahead of the binlog. So a table is *compared* when the keys that lead to it change: it is copied again, and its
-//! topic gets the difference.
+//! The *plan* lists the foreign keys that the source can follow, and a `key: usize` is a position in `plan.keys`. It
+//! comes from the catalog, which can be ahead of the binlog. So a table is *compared* when the keys that lead to it
+//! change: it is copied again, and its topic gets the difference. To notice that, `progress`, the state that is stored
+//! for a restart, has a fingerprint of these keys for each table.
 //!
-//! Invariant: if the rows that a cascade passes through are not all known, every table that it can reach from there is
-//! compared. Parents are copied before their children, so that this does not repeat.
+//! A table that is being compared has a `reason`, which decides what its index needs. A `Report` only counts
+//! differences, and a `Request` is a user's repair. During both, changes still reach the topic. Every other reason
+//! *holds* the changes back, so only the new copy has current rows, and the index is built from that.
 //!
-//! There are three kinds of comparison. A `Report` only counts differences. A `Request` is a user's repair, during
-//! which changes still reach the topic. Every other reason *holds* the changes back, so only the new copy has current
-//! rows. A table `awaits_replacement` if it is stopped or its copy has not begun. The effect `MissesRows` makes the end
-//! of the transaction compare a table.
+//! [`Capture`], the running source, calls [`Capture::cascade`] after each binlog event with rows, and
+//! [`Capture::plan_cascades`] after it has read the catalog.
 //!
-//! Most functions are methods of [`Capture`] (`capture.rs`), the running source. `progress` is the state that is stored
-//! with the records for a restart. For each table it has the `phase` (being copied, following the binlog, being
-//! compared, or stopped), the `reason` of its comparison, and in `cascades` a fingerprint of the foreign keys that led
-//! to it at the last plan. `mapped` has the record formats by the table ids of the binlog. `copier` reads existing rows
-//! in chunks, each in its own snapshot. `output` leads to the task that writes the log.
-//!
-//! A `key: usize` is a position in `plan.keys`. `of_parent` and `of_child` return the followed keys that refer to a
-//! table and that belong to it. `tables_after` returns the tables that the further cascades of a key can change.
+//! Invariant: if the rows that a cascade passes through are not all known, every table that it can reach from there
+//! (`plan.tables_after`) is compared. The transaction gets the effect `MissesRows` for these tables, which starts the
+//! comparisons when it ends. Parents are copied before their children, so that this does not repeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -113,6 +108,7 @@ impl CascadeState {
         self.indexes.remove(name);
     }
 
+    /// For each followed foreign key that the table has as a child, the columns by which its index is searched.
     fn index_keys(&self, name: &TableName) -> Vec<IndexKey> {
         let cascades = self.plan.of_child(name).iter().map(|at| &self.plan.keys[*at]);
         cascades.map(|of| of.key.columns.iter().cloned().zip(of.collations.iter().copied()).collect()).collect()
@@ -120,8 +116,9 @@ impl CascadeState {
 }
 
 impl Capture {
-    /// Finds the keys that can be followed and the known differences. Call it between transactions, after the catalog was
-    /// read or a table has stopped.
+    /// Makes a new plan, and compares the tables whose foreign keys have changed. It also collects warnings about the
+    /// tables whose topics can differ from the database. Call it between transactions, after the catalog was read or a
+    /// table has stopped.
     pub(super) fn plan_cascades(&mut self) {
         let Self { source, catalog, progress, cascades, .. } = self;
         let is_running = |name: &TableName| progress.tables.is_running(name);
@@ -209,7 +206,7 @@ impl Capture {
         let parents = effects.iter().filter(|(_, effect)| *effect == Effect::WritesRows);
         let keys = Vec::from_iter(parents.flat_map(|(name, _)| plan.of_parent(name)).copied());
         for key in keys {
-            note_missed(plan, plan.tables_after(key).chain([&plan.keys[key].key.child]), effects);
+            mark_for_comparison(plan, plan.tables_after(key).chain([&plan.keys[key].key.child]), effects);
         }
     }
 
@@ -304,7 +301,7 @@ impl Capture {
         // A deeper cascade can have discarded or replaced the index.
         let Some(index) = self.cascades.indexes.get_mut(name).filter(|index| Arc::ptr_eq(&index.format, &format))
         else {
-            note_missed(&plan, plan.tables_after(firing.key).chain([name]), &mut open.changes.effects);
+            mark_for_comparison(&plan, plan.tables_after(firing.key).chain([name]), &mut open.changes.effects);
             return Ok(());
         };
         let Some(row) = index.rows.next_row(&mut search)? else {
@@ -326,8 +323,12 @@ impl Capture {
         Ok(())
     }
 
-    /// Builds the index of the child table if that is needed and possible. Otherwise it notes which tables miss
-    /// changes.
+    /// Makes sure that the child table of a firing has a current index, if that is possible.
+    ///
+    /// The index is not built if the table is stopped or its copy has not begun (`awaits_replacement`), because that
+    /// copy will include the cascade. Nor is it built if the table has already missed a cascade in this transaction, or
+    /// if its topic is out of date. If the index is missing or lacks rows, the tables that can miss changes get
+    /// `MissesRows`.
     async fn prepare_index(&mut self, open: &mut Transaction, firing: &Firing) -> Result<(), CaptureError> {
         let plan = Arc::clone(&self.cascades.plan);
         let name = &plan.keys[firing.key].key.child;
@@ -346,8 +347,9 @@ impl Capture {
         let is_missed = firing.depth > DEPTH_MAX || changes.effects.contains(&(name.clone(), Effect::MissesRows));
         let will_be_copied = table.phase.is_stopped() || (table.awaits_replacement() && !has_all_rows);
 
-        let is_repaired = |index: &ChildIndex| index.is_for_repair && reason != Some(ComparisonReason::Request);
-        if will_be_copied || is_missed || self.cascades.indexes.get(name).is_some_and(is_repaired) {
+        let is_from_ended_repair =
+            |index: &ChildIndex| index.is_for_repair && reason != Some(ComparisonReason::Request);
+        if will_be_copied || is_missed || self.cascades.indexes.get(name).is_some_and(is_from_ended_repair) {
             self.cascades.discard_index(name);
         }
         if !(will_be_copied || is_missed || is_held || self.cascades.indexes.contains_key(name)) {
@@ -362,7 +364,7 @@ impl Capture {
             changes.effects.insert((name.clone(), Effect::MissesRows));
         }
         if !has_index || !has_all_rows {
-            note_missed(&plan, plan.tables_after(firing.key), &mut changes.effects);
+            mark_for_comparison(&plan, plan.tables_after(firing.key), &mut changes.effects);
         }
         Ok(())
     }
@@ -465,7 +467,7 @@ fn values_of<'a>(table: &TableEncoding, row: &'a Cells) -> Vec<Value<'a>> {
 
 /// Marks `tables` for a comparison. It omits those whose cascades the source does not follow at all: their queries have
 /// a notice anyway, and their comparison might never end.
-fn note_missed<'a>(
+fn mark_for_comparison<'a>(
     plan: &Cascades,
     tables: impl Iterator<Item = &'a TableName>,
     effects: &mut BTreeSet<(TableName, Effect)>,

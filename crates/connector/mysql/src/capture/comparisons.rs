@@ -1,20 +1,16 @@
 //! Begins and finishes the *comparisons* of the MySQL source.
 //!
 //! A comparison copies a table a second time, and corrects the rows that differ in its topic. A user can request one,
-//! and the source starts one if the binlog lacks changes of the table.
+//! and the source starts one if the binlog lacks changes of the table. A *report* is a comparison for `VERIFY SOURCE`,
+//! which only counts the differences.
 //!
-//! Such a copy is read like a first one, and all later changes go to it too. So it equals the table from its last chunk
-//! on.
+//! For example, a user requests a comparison of `orders`. The main loop of [`Capture`], the running source, calls
+//! [`Capture::take_requests`], which marks the table as being compared in `progress.tables`. The copy is then read like
+//! a first one, in chunks that each have a snapshot (`copier`). All later changes go to it too, so it equals the table
+//! from its last chunk on. Before it begins another chunk, the copier calls [`Capture::finish_comparisons`].
 //!
-//! A *report* is a comparison for `VERIFY SOURCE`, which only counts the differences. `announce_tables` passes the new
-//! state of the tables to the writer, which computes the difference. It builds those records from a *template*, which
-//! has everything except the row.
-//!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! `progress` is the state that is stored with the records for a restart. Its `tables` know which tables are being
-//! copied or compared. `comparison_inputs` receives the requests of users, `catalog` has the present definitions of the
-//! tables, and `copier` has the snapshot from which the next chunk is read. `output` leads to the *writer*, the task
-//! that writes the log.
+//! Both call `announce_tables`, which passes the new state of the tables to the task that writes the log. That task
+//! computes the difference. It builds those records from a *template*, which has everything except the row.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::TableName;

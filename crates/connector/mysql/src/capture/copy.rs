@@ -17,18 +17,13 @@
 //! and after some attempts, steps 1 and 2 run under a lock of that table. MariaDB reports the position of a snapshot,
 //! so there only XA commits are in doubt.
 //!
-//! The main loop calls [`Capture::copy`] between the transactions of the binlog.
+//! The main loop of [`Capture`], the running source, calls [`Capture::copy`] between the transactions of the binlog.
+//! Each call opens a snapshot or reads one chunk. The last copied key is in `progress`, which `output.flush` stores in
+//! the log together with the records, so a restart continues there.
 //!
 //! A copy begins with a truncation record, which invalidates the earlier records. Until then, its table
-//! `awaits_replacement`. A *comparison* is a second copy, which goes to temporary files (`Destination::Copy`) and then
-//! corrects the topic. The *outbox* is a table whose rows become events.
-//!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! `progress` is the state that is stored with the records for a restart. `progress.captured` is the set of the
-//! captured transactions. `progress.tables` has the position of each copy, which `move_copy` changes, and a `reason`
-//! for each table that is being compared. `catalog` has the present definitions of the tables. `output.ready` collects
-//! records, and `output.flush` passes them with the progress to the task that writes the log. `cascades` computes the
-//! changes that foreign keys make, for which it needs the copied rows too.
+//! `awaits_replacement`. A table that has a `reason` is being *compared*: this is its second copy, which goes to
+//! temporary files (`Destination::Copy`) and then corrects the topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,8 +161,9 @@ impl Capture {
         Ok(true)
     }
 
-    /// An event does not replace an earlier one, as a record does. So the outbox is copied from one snapshot, before any
-    /// more of the binlog is read. Otherwise a new row would overtake the older ones, and then be copied too.
+    /// Opens the snapshot of the *outbox*, a table whose rows become events, if it needs a copy. An event does not
+    /// replace an earlier one, as a record does. So the outbox is copied from one snapshot, before any more of the
+    /// binlog is read. Otherwise a new row would overtake the older ones, and then be copied too.
     pub(super) async fn begin_outbox(&mut self) -> Result<(), CaptureError> {
         let outbox = self.source.outbox.as_ref().and_then(|outbox| self.catalog.tables.get(&outbox.table));
         let Some(table) = outbox.cloned() else { return Ok(()) };
@@ -190,6 +186,8 @@ impl Capture {
         Ok(())
     }
 
+    /// Chooses the next table to copy, and opens a snapshot for it (steps 1 and 2). If comparisons can finish, it does
+    /// that instead. A *cascade* is a change that a foreign key makes, which the source computes from the copied rows.
     async fn begin_chunk(&mut self, connection: &mut Connection) -> Result<(), CaptureError> {
         if self.finish_comparisons().await {
             return Ok(());
@@ -284,6 +282,7 @@ impl Capture {
         false
     }
 
+    /// Reads and writes one chunk (step 4), ends its snapshot, and stores the position of the copy.
     async fn copy_chunk(&mut self, connection: &mut Connection, snapshot: &Snapshot) -> Result<(), CaptureError> {
         let table = &*snapshot.table;
         let Some(copy) = self.progress.tables.copy(&table.name).filter(|copy| !copy.is_read).cloned() else {
@@ -367,6 +366,8 @@ impl Capture {
         Ok((count, last.map(|row| key_literals(table, &row)).unwrap_or_default()))
     }
 
+    /// Begins a copy with its truncation record. In a comparison, that record empties the second copy and not the
+    /// topic.
     async fn invalidate_records(&mut self, table: &CatalogTable) -> Result<(), CaptureError> {
         let record = self.copied_format(table).record(Operation::Truncate, None, None, &self.copy_origin(table));
         let is_compared = self.progress.tables.reason(&table.name).is_some();

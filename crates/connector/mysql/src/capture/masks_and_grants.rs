@@ -1,22 +1,19 @@
 //! Keeps the MySQL source from publishing values that its options mask or omit, or that its user may not select.
 //!
-//! The binlog has all columns, and the options name them as they were called once. If `email` is masked and then
-//! renamed to `contact`, the mask must follow. The *lineage* records to which tables and columns each option applies
-//! now. This file updates it from the statements in the binlog and from the catalog. A table stops if it is unclear
-//! what may be published, until the user names it in an option.
+//! The binlog has all columns, and the options name them as they were called once. For example, `email` is masked and
+//! then renamed to `contact`, so the mask must follow. The *lineage* records to which tables and columns each option
+//! applies now. It is part of `progress`, the state that is stored for a restart.
+//!
+//! [`Capture`], the running source, calls [`Capture::follow_names`] for the statements in the binlog, such as that
+//! rename. It calls [`Capture::observe_tables`] after each reading of `information_schema`, the *catalog*. Both update
+//! the lineage. If it is unclear what may be published, the table *waits*: it stops until the user names it in an
+//! option.
+//!
+//! If the user removes a mask, it still applies to the *backlog*, which is the binlog up to where it ended when this
+//! run began. Until that is read, the lineage `awaits_release`.
 //!
 //! Invariant: the lineage has the names of the position in the binlog. A chunk of a copy is read only when the binlog
 //! has reached its snapshot, so the same names apply to it.
-//!
-//! The *treatment* of a column is to publish, mask or omit it. A table *waits* if the lineage needs a decision of the
-//! user. The *backlog* is the binlog up to where it ended when this run began. A removed mask applies until that is
-//! read.
-//!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! `progress` is the state that is stored with the records for a restart, and owns the lineage. `source` has the
-//! options and a copy of that lineage. `catalog` is the last reading of `information_schema`, and `mapped` caches the
-//! record formats of the tables in the binlog. Setting `monitor.catalog_due` makes the main loop read the catalog
-//! again, and `monitor.must_announce_tables` makes it store the state of the tables.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
@@ -31,7 +28,8 @@ use crate::statement::Names;
 use crate::table_definitions::{Catalog, selects};
 
 impl Capture {
-    /// Follows a statement in the binlog.
+    /// Applies the names that a statement creates, changes or drops to the lineage and to the captured tables. If that
+    /// or a changed grant can affect what is published, `catalog_due` makes the main loop read the catalog at once.
     pub(super) async fn follow_names(
         &mut self,
         open: &mut Transaction,
@@ -130,8 +128,8 @@ impl Capture {
             .remedy(format!("GRANT SELECT (…) ON {name} TO {account} for these columns, or add the table to the option exclude_tables."))
     }
 
-    /// Copies the lineage of the stored progress to `source`, which applies it to records. Returns whether it has
-    /// changed.
+    /// Copies the lineage of the stored progress to `source`, which applies it to records, and discards the cached
+    /// record formats (`mapped`). Returns whether it has changed.
     pub(super) fn take_lineage(&mut self) -> bool {
         let has_changed = self.progress.lineage != self.source.lineage;
         if has_changed {

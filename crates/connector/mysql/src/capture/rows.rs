@@ -1,19 +1,19 @@
 //! Converts the changed rows in MySQL's binlog to records.
 //!
-//! Each statement logs a description of its table, and then the rows before and after the change. This file remembers
-//! the descriptions, checks them against the columns that the source knows, and adds the records to the open
+//! For `UPDATE orders SET total = 5 WHERE id = 7`, the binlog has two events. The first describes the columns of
+//! `orders`, and gives the table an id, such as 91. The second has that id, and the row before and after the change.
+//! [`Capture`], the running source, passes the first to [`Capture::map_table`], which stores a record format in
+//! `mapped[91]`. It passes the second to [`Capture::take_rows`], which adds a record with the key 7 to the open
 //! transaction. A row that is inserted into the *outbox* table becomes an event of a stream instead.
 //!
-//! If rows cannot be converted, the transaction gets an `Effect` for their table, which makes the source copy that
-//! table again. While a table is being copied, its changes are also noted in the open snapshot, so that older copied
-//! rows do not overwrite them. `cascades.note` keeps the index current with which the source follows foreign keys.
+//! The description is checked against the columns that the source knows, each with a permanent *number*. They are in
+//! `progress`, the state that is stored for a restart. If they differ, or if the rows lack values, the transaction gets
+//! an `Effect` for the table. The table is then *compared*: it is copied a second time to correct its topic. Each
+//! record has `Destination::Both`, so that it also reaches such a copy.
 //!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! `mapped` has the descriptions by the ids that the binlog gives to tables. `progress` is the state that is stored
-//! with the records for a restart. For each table it has the known columns, each with a permanent *number*, and the
-//! state of its copy. A table with a `reason` is being *compared*: it is copied a second time to correct its topic, and
-//! `Destination::Both` sends a change to that copy too. `output` leads to the task that writes the log. The *treatment*
-//! of a column is to publish, mask or omit it.
+//! While a table is being copied, the key 7 is also noted in the snapshot of that copy, so that an older copied row
+//! does not overwrite the change. `cascades.note` updates the index of rows from which the source computes the changes
+//! that foreign keys make.
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{DatabaseSource, TableName, Treatment};
@@ -91,12 +91,18 @@ impl Capture {
         self.columns_of(&table.name).is_some_and(|known| known.are(&logged))
     }
 
-    /// The record format for the columns that the binlog describes. `least` says for each column whether the grants
-    /// require it to be omitted. The options of the source can withhold more.
-    fn logged_format(&self, name: &TableName, columns: Vec<MappedColumn>, mut least: Vec<Treatment>) -> RowFormat {
+    /// The record format for the columns that the binlog describes. The *treatment* of a column is to publish, mask or
+    /// omit it. `min_treatments` has the one that the grants require for each column, and the options can withhold
+    /// more.
+    fn logged_format(
+        &self,
+        name: &TableName,
+        columns: Vec<MappedColumn>,
+        mut min_treatments: Vec<Treatment>,
+    ) -> RowFormat {
         let numbers = self.columns_of(name);
         let listed = |column: &str| numbers?.named(column)?.column_type();
-        for (column, treatment) in columns.iter().zip(&mut least).filter(|(column, _)| !column.is_key) {
+        for (column, treatment) in columns.iter().zip(&mut min_treatments).filter(|(column, _)| !column.is_key) {
             if listed(&column.name).is_none() && HIDDEN_COLUMNS.iter().any(|prefix| column.name.starts_with(prefix)) {
                 *treatment = Treatment::Omit;
             }
@@ -111,9 +117,15 @@ impl Capture {
             };
             (column.name, column.is_key, column_type)
         });
-        RowFormat::new(&self.source, name.clone(), columns, numbers, &least)
+        RowFormat::new(&self.source, name.clone(), columns, numbers, &min_treatments)
     }
 
+    /// Adds the records of one event with rows to the open transaction. It ignores stopped tables, and the kinds of
+    /// changes that the options skip. A table `awaits_replacement` if its copy has not begun, and has a `reason` if it
+    /// is being compared.
+    ///
+    /// A full batch is sent before the transaction ends. Its savepoints are then forgotten, because they refer to
+    /// positions in that batch.
     pub(super) async fn take_rows(&mut self, open: &mut Transaction, rows: &Rows<'_>) -> Result<(), CaptureError> {
         let Some(MappedTable { name, format, .. }) = self.mapped.get(&rows.table_id) else {
             return if rows.images.is_empty() { Ok(()) } else { Err(Malformed("its table was not described").into()) };
@@ -210,6 +222,7 @@ impl Capture {
         }
     }
 
+    /// Adds the record for a `TRUNCATE TABLE`, unless the table is not captured or the options skip truncations.
     pub(super) fn truncate(&mut self, open: &mut Transaction, name: &TableName) {
         let is_captured = self.progress.tables.is_running(name);
         if self.source.skip.truncate || !self.source.takes(name) || !is_captured {
@@ -231,6 +244,7 @@ struct RowWriter<'a> {
 }
 
 impl RowWriter<'_> {
+    /// A change of the key becomes a deletion and an insertion, so that the old key does not stay in the topic.
     fn update(&mut self, before: &[Value<'_>], after: &[Value<'_>], batch: &mut Batch) {
         let mut columns = self.format.table.columns.iter().zip(before.iter().zip(after));
         if columns.any(|(column, (old, new))| column.is_key && old != new) {

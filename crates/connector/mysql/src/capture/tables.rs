@@ -1,31 +1,22 @@
-//! Keeps the list of tables that the MySQL source captures.
+//! Keeps the list of tables that the MySQL source captures, and decides which of them must be copied.
 //!
-//! The source reads the catalog regularly, and after each statement that can change a table. A new table gets a first
-//! copy. A table is *compared*, which copies it again and corrects its topic, if its options have changed or if the
-//! binlog lacks some of its changes. This file also *announces* in the log which topics have all their rows, and
-//! reports the state of each table.
+//! The source writes the changes in MySQL's binlog to one topic for each table. That is not enough for a new table,
+//! whose existing rows need a first copy. Nor is it enough if the options of a table have changed, or if the binlog
+//! lacks some of its changes. The table is then *compared*: it is copied again, and its topic gets the difference.
 //!
-//! An [`Effect`] is what a transaction has done to a table without logging the rows, such as `ALTER TABLE`. The
-//! *outbox* is a table whose rows become events. It is copied again instead of being compared. With `snapshot =
-//! 'never'`, the source starts no copy by itself (`may_copy`).
+//! For example, `ALTER TABLE orders DROP PARTITION p1` deletes rows, but the binlog has only the statement. Its
+//! transaction therefore gets an [`Effect`] for `orders`. When it ends, [`Capture::apply_effects`] schedules a
+//! comparison in `progress`, the state that is stored with the records for a restart.
 //!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! This file uses these parts of it:
+//! The main loop of [`Capture`], the running source, also calls these methods:
 //!
-//! - `catalog` is the last reading of `information_schema`. It can be ahead of the position in the binlog.
-//! - `progress` is the state that is stored with the records for a restart. It has an entry for each captured table,
-//!   and `progress.compare` schedules a comparison. Its *lineage* records to which tables and columns the options apply
-//!   after renames.
-//! - `stopped` has the reasons for which single tables are not captured now. An *obstacle* is such a reason that the
-//!   catalog shows, such as a missing grant. Other failures are retried after a pause.
-//! - `unexplained` has the table names in which the catalog differs from the binlog, probably because of a statement
-//!   that the source has not read yet.
-//! - `mapped` caches the record formats of the tables that the binlog has described.
-//! - `cascades` computes the changes that foreign keys make, which the binlog omits.
-//! - `copier` reads the existing rows in chunks, each in its own snapshot.
-//! - `output` leads to the task that writes the log. Its `has_column_change` makes that task update the SQL tables.
-//! - `monitor` has the status and the timers. Its `must_announce_tables` makes the main loop call `announce_tables`.
-//!   Despite its name, it is also set when a comparison begins.
+//! - [`Capture::read_catalog`] regularly reads `information_schema`, the *catalog*, and adds or removes tables. The
+//!   catalog shows the present, so it can be ahead of the position in the binlog.
+//! - [`Capture::announce_tables`] stores in the log which topics have all their rows, and which tables are being
+//!   compared. Setting `monitor.must_announce_tables` requests that call.
+//!
+//! There are two exceptions. The *outbox*, a table whose rows become events, is copied again instead of being compared.
+//! With `snapshot = 'never'`, the source starts no copy by itself (`may_copy`).
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{
@@ -109,6 +100,12 @@ impl Capture {
     /// Reads the catalog, and adds, removes, compares and stops tables to match it. It first waits until the server
     /// shows all captured transactions, so the catalog is never behind the binlog. `effects` are those of the
     /// transaction that has just ended.
+    ///
+    /// A table stops if the catalog shows an *obstacle*, such as a missing grant. A name is `unexplained` if the
+    /// catalog and the binlog disagree about it, probably because of a statement that is not read yet. The *lineage*
+    /// records to which tables and columns the options apply after renames. `output.has_column_change` makes the task
+    /// that writes the log update the SQL tables, and `mapped` is a cache of record formats that depends on the
+    /// catalog.
     pub(super) async fn read_catalog(&mut self, effects: &[(TableName, Effect)]) -> Result<(), CaptureError> {
         let Self { connection, source, progress, .. } = self;
         wait_until_executed(connection, &progress.captured).await?;
@@ -224,6 +221,8 @@ impl Capture {
         self.report();
     }
 
+    /// Updates the status that users see: the progress of each copy, the stopped and unsupported tables, and the
+    /// warnings.
     pub(super) fn report(&self) {
         let tables = self.progress.tables.iter().map(|(name, table)| {
             let estimate = self.catalog.tables.get(name).map_or(0, |found| found.rows_about);
