@@ -1,23 +1,23 @@
 //! Groups the events of MySQL's binlog into transactions.
 //!
-//! The main loop passes each event to this file. Changed rows collect in the open [`Transaction`]. A statement is
-//! examined for its effect on the captured tables, and a rollback to a savepoint removes the rows after it. A large
-//! transaction is passed on in parts.
+//! The binlog is a flat sequence of events, but readers must see a transaction completely or not at all. So the main
+//! loop of the source ([`Capture`], in `capture.rs`) passes each event to `take`, which collects the records of the
+//! open [`Transaction`] until its last event.
+//!
+//! For example, an insert arrives as `Gtid` (the id of the transaction), `BEGIN`, `TableMap` (the columns of the
+//! table), `Rows` and `Commit`. `Rows` adds a record to the transaction. `Commit` passes the record to `output`, which
+//! leads to the task that writes the log. It also adds the GTID to `progress.captured`, the set that is stored with the
+//! records so that a restart continues after them. A large transaction is passed on in parts.
+//!
+//! Some statements, such as `DROP DATABASE`, change a table without logging its rows. The transaction collects each
+//! such [`Effect`] until its commit, where it can make the source copy that table again.
+//!
+//! An XA transaction logs its rows at `XA PREPARE`, and a later transaction commits them. In between, its events are
+//! *held* in `prepared`, which is only in memory. After a restart, the source therefore reads the binlog again from the
+//! oldest prepared transaction, and skips the others that it has captured. `reread` has the GTIDs that this second
+//! reading has passed, and becomes `None` when it has caught up.
 //!
 //! Invariant: nothing of a transaction is visible to readers, or in the stored position, before its last event.
-//!
-//! An [`Effect`] is what a transaction has done to a table without logging the rows. It is applied at the commit, and
-//! can make the source copy that table again. `progress.captured` is the set of the captured transactions.
-//!
-//! The events of an XA transaction are *held* from its `XA PREPARE` until a later transaction commits it. They are only
-//! in memory, so after a restart the source *rereads* the binlog from the oldest prepared one, and skips the rest of
-//! what it has captured.
-//!
-//! These are methods of [`Capture`] (`capture.rs`), the running source, which writes each table to a topic of its own.
-//! Its field `open` is the open transaction, and `prepared` has the held events of the XA transactions. `reread` is the
-//! position in the binlog during a rereading, and `None` afterwards. `progress` is the state that is stored with the
-//! records for a restart. Its `history` has a digest of the last transaction, by which the next connection notices a
-//! restored server. `output` leads to the task that writes the log, and `mapped` caches the descriptions of tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +43,9 @@ const MAPPED_TABLES_MAX: usize = 10_000;
 pub(super) struct Transaction {
     pub gtid: Gtid,
     pub provenance: Provenance,
+    /// A hash of its events. The last one is stored, so that the next connection can notice a restored server.
     digest: Digest,
-    /// Whether it has more than one statement.
+    /// Whether it began with a statement such as `BEGIN`. Otherwise its first statement also ends it.
     has_begun: bool,
     /// An earlier run has captured it.
     is_reread: bool,
@@ -66,6 +67,7 @@ pub(super) struct TransactionChanges {
 }
 
 impl Capture {
+    /// Handles the next event of the binlog, which begins a transaction, continues the open one, or ends it.
     pub(super) async fn take(&mut self, event: &Event) -> Result<(), CaptureError> {
         match (Content::of(event)?, self.open.take()) {
             (Content::Nothing, open) | (Content::NewFile, open @ None) => self.open = open,
@@ -111,7 +113,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Returns whether the event is the last one.
+    /// Applies an event to the open transaction, or holds it if that is an XA transaction. Returns whether the event is
+    /// the last one.
     async fn continue_transaction(
         &mut self,
         open: &mut Transaction,
@@ -194,6 +197,8 @@ impl Capture {
         Ok(())
     }
 
+    /// Applies the held events if `open` commits an XA transaction, and advances the position. Then publishes the
+    /// changes, unless an earlier run has captured them.
     async fn end_transaction(&mut self, mut open: Transaction) -> Result<(), CaptureError> {
         if let Some(held) = open.held.take().filter(|_| !open.is_reread) {
             open.changes.is_xa = true;
@@ -226,6 +231,8 @@ impl Capture {
         if open.is_reread { Ok(()) } else { self.publish(open.changes).await }
     }
 
+    /// Passes the records of an ended transaction to the output, and applies its effects. A write without logged rows
+    /// can have cascaded through foreign keys, so the tables that it can reach get an effect too.
     async fn publish(&mut self, mut changes: TransactionChanges) -> Result<(), CaptureError> {
         self.add_missed_cascades(&mut changes.effects);
         self.output.ready.append(changes.batch);
@@ -240,14 +247,16 @@ impl Capture {
     }
 
     /// Removes the records after `savepoint`, or all of them. Records that were already sent cannot be removed, so
-    /// their tables are copied again. The snapshot of a copy and the indexes for foreign keys have already noted the
-    /// removed changes, and are discarded.
+    /// their tables are copied again.
+    ///
+    /// A running copy of a table, and the index with which the source follows its foreign keys, have already seen the
+    /// removed changes. So the snapshot of that copy and the index are discarded.
     fn roll_back(&mut self, changes: &mut TransactionChanges, savepoint: Option<String>) {
-        let kept = match savepoint {
+        let lengths_before = match savepoint {
             Some(name) => changes.savepoints.get(&name).copied(),
             None => (!changes.is_partly_sent).then_some((0, 0)),
         };
-        if let Some((records, events)) = kept {
+        if let Some((records, events)) = lengths_before {
             changes.batch.records.truncate(records);
             changes.batch.events.truncate(events);
         }
@@ -255,7 +264,7 @@ impl Capture {
         for name in changes.counts.keys() {
             self.copier.discard_snapshot_of(name);
             self.cascades.discard_index(name);
-            changes.effects.extend(kept.is_none().then(|| (name.clone(), Effect::WritesRows)));
+            changes.effects.extend(lengths_before.is_none().then(|| (name.clone(), Effect::WritesRows)));
         }
     }
 
@@ -287,6 +296,7 @@ impl Capture {
         Ok(String::from_utf8_lossy(&decoded).into_owned())
     }
 
+    /// The name of a database or a table as the server stores it, which is in lower case on some servers.
     pub(super) fn stored_name(&self, name: String) -> String {
         if self.connection.folds_names { name.to_lowercase() } else { name }
     }
