@@ -1,18 +1,15 @@
 //! Creates the tables of a PostgreSQL sink, and alters them when their inputs change.
 //!
-//! A comment marks a table that a sink has created. Such a table follows the renames, types, key and NOT NULL
-//! constraints of its input. A table that a user has created only gets missing columns.
+//! A sink writes the rows of a view or a table, its *input*, to a table in PostgreSQL. If the input gets other columns,
+//! that table must follow. A table that a sink has created has a [`Mark`] in its comment, with the key and a permanent
+//! id for each column. Such a table follows the renames, types, key and NOT NULL constraints of its input. A table that
+//! a user has created only gets missing columns.
 //!
-//! A migration never changes or removes a value. If the old rows prevent a type or a constraint, the table gets a
-//! looser one. The sink then *loads* the table, which sends all rows again, and the migration runs a second time.
-//!
-//! A sink of *upserts* keeps one row for each key, whereas a sink that *appends* never sends a row again. The comment
-//! also stores a permanent id for each column, by which a rename differs from a new column. An empty position in the
-//! table `daybook_sinks` makes the sink load the table.
-//!
-//! A column has up to three types: `own_type` is that of its values in Daybook, `wanted_type` is the one that the sink
-//! would choose for the table, and `stored.column_type` is the one that the table has. Its `older_value` is the value
-//! that it has in the rows from before it was added. A *multiset* is an input without a key.
+//! Suppose that the column with the id 2 was `cost text`, and is now `price integer`. The id shows that it was renamed,
+//! and is not new. If an old row has `'n/a'`, the column stays `text` for now, because a migration never changes or
+//! removes a value. A sink of *upserts*, which keeps one row for each key, then *loads* the table: it sends all rows
+//! again. After that, the migration runs a second time and converts the column. A sink that only appends rows never
+//! sends them again, so it cannot repair a table in this way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +54,7 @@ struct Rename<'a> {
     /// Tables can exchange their names, so each has this one in between.
     interim: String,
     new: &'a TableName,
+    /// Whether a table with the new name exists.
     is_taken: bool,
 }
 
@@ -170,7 +168,8 @@ impl Migration<'_> {
         Ok(is_complete)
     }
 
-    /// Changes `found` and `old_key` in the same way. Returns the ids that the table has once missing columns are added.
+    /// Renames the columns whose `stored` ids have other names in the input, and makes the same changes in `found` and
+    /// `old_key`. Returns the ids that the table has once missing columns are added.
     async fn rename_columns(
         &self,
         stored: ColumnIds,
@@ -199,6 +198,8 @@ impl Migration<'_> {
         Ok(Some(ids))
     }
 
+    /// Adds the columns that the table lacks, and requests a load if its rows need values for them.
+    ///
     /// `added` has the columns that the input has gained. If another one is missing, a user has dropped it from the
     /// table. The input is then unchanged, and nothing else would cause a load.
     async fn add_columns(&self, found: &Definition, added: &BTreeSet<String>) -> Result<(), TargetError> {
@@ -217,8 +218,9 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// PostgreSQL gives a constant default to the existing rows without writing them. Returns false if the value does not
-    /// fit the type.
+    /// Adds a column without a load. `older_value` is its value in the rows of the input from before it was added. As a
+    /// constant default, PostgreSQL gives it to the existing rows without writing them. Returns false if the value does
+    /// not fit the type.
     async fn try_add_with_older_value(&self, column: &InputColumn) -> Result<bool, TargetError> {
         // A domain can have a default of its own.
         let value = column.older_value.as_deref().map_or_else(|| "NULL".to_owned(), literal);
@@ -259,6 +261,8 @@ impl Migration<'_> {
         self.connection.define(&create).await.map(|()| false)
     }
 
+    /// Drops NOT NULL where new rows can lack a value, and sets it where the input has it. Returns false if an old row
+    /// prevents that.
     async fn follow_nullability(&self, found: &Definition) -> Result<bool, TargetError> {
         for stored in &found.columns {
             let gets_value = self.input(&stored.name).map_or(stored.has_default, |column| column.is_required);
@@ -278,7 +282,9 @@ impl Migration<'_> {
         Ok(is_complete)
     }
 
-    /// Gives the column the best type that holds both its old and its new values. Returns whether that is the wanted one.
+    /// Gives the column the first of these types that keeps its old values: the one that the sink would choose for a
+    /// new table (`wanted_type`), and that of its values in Daybook (`own_type`). Failing that, upserts use `text`, and
+    /// appends keep the present type. Returns whether the column has the wanted type.
     async fn follow_type(&self, column: &InputColumn, stored: &StoredColumn) -> Result<bool, TargetError> {
         let text = ColumnType::text();
         let last_choice = if self.spec.mode == SinkMode::Upsert { &text } else { &stored.column_type };
@@ -290,6 +296,7 @@ impl Migration<'_> {
         Ok(false)
     }
 
+    /// Changes the type of a column, if every value survives a conversion to `new` and back. Returns whether it did.
     async fn try_convert(&self, stored: &StoredColumn, new: &ColumnType) -> Result<bool, TargetError> {
         let column = quoted(&stored.name);
         let old = &stored.column_type;
@@ -310,6 +317,7 @@ impl Migration<'_> {
         Ok(keeps_values && self.try_alter(&format!("ALTER {column} TYPE {} USING {converted}", new.name)).await?)
     }
 
+    /// Makes a sink of upserts send all rows again, by emptying the position that `daybook_sinks` has for the table.
     async fn request_load(&self) -> Result<(), TargetError> {
         match self.spec.mode {
             SinkMode::Upsert => self.connection.run(&positions::set(self.name, "position", "")).await,
@@ -384,7 +392,7 @@ fn add_column(column: &InputColumn) -> String {
     format!("ADD COLUMN IF NOT EXISTS {} {}", quoted(&column.name), column.wanted_type.name)
 }
 
-/// The columns that need a unique index, if any.
+/// The columns that need a unique index. Appends have none, and neither has a *multiset*, an input without a key.
 fn unique_key(spec: &TargetSpec) -> &[usize] {
     if spec.mode == SinkMode::Upsert && !spec.is_multiset { &spec.key } else { &[] }
 }

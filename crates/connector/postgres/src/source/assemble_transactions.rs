@@ -15,13 +15,13 @@
 //! The stream omits statements such as `ALTER TABLE`, after which the earlier records of a table can be wrong. So a
 //! step that ends a transaction can have to wait until the caller has checked the catalog.
 //!
-//! [`Assembly`] also holds the state of the captured tables. Its methods for migrations, masks, inheritance, generated
-//! columns and second copies are in the submodules.
+//! The existing rows of a table are copied while the stream runs. Suppose that the copy has read the keys up to 100. An
+//! update of key 500 is then *left* to the copy: it gets no record here, and the snapshot that later reads that key
+//! must see its transaction. An update of key 7 gets a record, unless the snapshot that read key 7 has seen it. Such a
+//! range of keys with its own snapshot is a *piece*.
 //!
-//! A table is copied in *pieces*, which are ranges of keys that each have their own snapshot. A change is *left* to the
-//! copy if the snapshot of its piece has seen it or will see it. A *comparison* is a second copy, which corrects the
-//! topic of the table. The *outbox* is a table whose new rows become events. A value is `Absent` if the stream has
-//! omitted it, because it is large and unchanged.
+//! [`Assembly`] also holds the state of the captured tables, by their oids. Its methods for migrations, masks,
+//! inheritance, generated columns and second copies are in the submodules.
 
 mod children;
 mod columns;
@@ -81,10 +81,12 @@ pub(crate) struct Assembly {
     /// The tables that may have been rewritten or lost a partition before the changes that are not emitted yet. Their
     /// files are checked before the next step.
     unchecked: BTreeSet<u32>,
+    /// Has the requests of users for *comparisons*. A comparison copies a table again, and corrects its topic.
     pub comparison_inputs: ComparisonInputs,
     /// Whether commits in the database can wait for this source as their synchronous standby.
     is_awaited: bool,
     pub stopped: StoppedTables,
+    /// The names and grants of all tables, which decide together with the masks what may be published.
     withholding: Withholding,
     /// Whether a table has failed since this was last reset.
     pub has_new_stop: bool,
@@ -106,12 +108,13 @@ pub(crate) struct Assembly {
     whole: Gathered,
     /// The output of the open transaction.
     part: Gathered,
-    /// Whether the last step of changes was open.
+    /// Whether the last step of changes was open, so that a later step must still end its transaction.
     is_partly_out: bool,
     /// Transactions that must be visible in the next snapshot of each table.
     left: HashMap<u32, Vec<u32>>,
     /// Whether there is progress that no step has reported yet.
     has_moved: bool,
+    /// The number and the WAL position of the newest step.
     pub last: Mark,
     /// The tables that a step last reported, and whether each was complete.
     reported: Option<Vec<(TableName, bool)>>,
@@ -239,7 +242,8 @@ impl Assembly {
         MustSee { before, xids: self.left.get(&oid).cloned().unwrap_or_default() }
     }
 
-    /// Records that the rows of a table are copied up to the key `upto`, or to its end if that is `None`.
+    /// Records that the rows of a table are copied up to the key `upto`, or to its end if that is `None`. `seen`
+    /// describes the snapshot that has read these `rows`.
     pub fn copied_upto(&mut self, oid: u32, upto: Option<Vec<String>>, seen: &Seen, rows: u64) {
         let lsn = self.progress.lsn;
         self.progress.tables.move_copy(&oid, |copying| {
@@ -330,6 +334,7 @@ impl Assembly {
         Ok(Some(self.step(part, true)))
     }
 
+    /// Ends the open transaction. Returns a step if one is due, and need not wait for a check of the catalog.
     fn commit(&mut self, end_lsn: u64) -> Result<Option<CaptureStep>, CaptureError> {
         if let Some(transaction) = self.open.take() {
             for (oid, fingerprint) in transaction.fingerprints {
@@ -350,6 +355,7 @@ impl Assembly {
         if is_due && self.is_catalog_current() { self.flush() } else { Ok(None) }
     }
 
+    /// Advances the position in the stream. A piece no longer needs its snapshot once the stream has passed that.
     fn moved_to(&mut self, lsn: u64) {
         if lsn <= self.progress.lsn {
             return;
@@ -403,6 +409,7 @@ impl Assembly {
         Ok(())
     }
 
+    /// Turns a new row into a record, or into an event if its table is the *outbox* of the source.
     fn insert(&mut self, oid: u32, tuple: &TupleData, lsn: u64) -> Result<(), CaptureError> {
         let Some(table) = self.changed_table(oid, lsn)? else { return Ok(()) };
         let row = values(tuple);
@@ -427,6 +434,8 @@ impl Assembly {
         Ok(())
     }
 
+    /// `old` is the earlier row or its key, if the stream has sent one, and `is_whole` says that it has all columns. A
+    /// value is `Absent` if the stream has omitted it, because it is large and unchanged.
     fn update(
         &mut self,
         oid: u32,
@@ -451,7 +460,7 @@ impl Assembly {
         }
         // The key has changed. The new key has no earlier record with the absent values, so they are read from the
         // table.
-        self.gone(&table, &old, lsn)?;
+        self.push_delete(&table, &old, lsn)?;
         let omitted = self.read_back(&table, &new)?;
         for (value, read) in new.iter_mut().filter(|value| **value == Value::Absent).zip(&omitted) {
             *value = read.as_ref().map_or(Value::Null, |text| Value::Text(text.as_bytes()));
@@ -461,10 +470,11 @@ impl Assembly {
 
     fn delete(&mut self, oid: u32, old: &TupleData, is_whole: bool, lsn: u64) -> Result<(), CaptureError> {
         let Some(table) = self.changed_table(oid, lsn)?.filter(|_| !self.source.skip.delete) else { return Ok(()) };
-        self.gone(&table, &old_values(&table, old, is_whole), lsn)
+        self.push_delete(&table, &old_values(&table, old, is_whole), lsn)
     }
 
-    fn gone(&mut self, table: &Arc<TableEncoding>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
+    /// Adds the record of a delete, and after it a tombstone if the source writes those.
+    fn push_delete(&mut self, table: &Arc<TableEncoding>, row: &[Value<'_>], lsn: u64) -> Result<(), CaptureError> {
         let before = self.part.records.len();
         self.change(table, Operation::Delete, Some(row), None, lsn)?;
         let emitted = self.part.records.get(before).filter(|record| self.source.tombstones && record.key.is_some());
@@ -486,6 +496,7 @@ impl Assembly {
         Ok(())
     }
 
+    /// Turns a message of `pg_logical_emit_message` into an event, if it has the prefix that the options name.
     fn message(&mut self, prefix: &str, content: &[u8], lsn: u64) -> Result<(), CaptureError> {
         if self.source.outbox_messages.as_deref() != Some(prefix) {
             return Ok(());
@@ -524,6 +535,8 @@ impl Assembly {
         Ok(())
     }
 
+    /// Adds the record of one changed row to `part`, unless the change is left to a copy or the table is stopped. It
+    /// also notes what the row shows about its columns, such as a new label of an enum.
     fn change(
         &mut self,
         table: &Arc<TableEncoding>,
@@ -584,6 +597,7 @@ impl Assembly {
         Ok(decision == ChangeDecision::Take)
     }
 
+    /// Records that the next snapshot of the table must see the transaction `xid`, whose change was left to the copy.
     fn must_be_seen(&mut self, oid: u32, xid: u32) {
         let left = self.left.entry(oid).or_default();
         if left.last() != Some(&xid) {

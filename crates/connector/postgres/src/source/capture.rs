@@ -10,13 +10,13 @@
 //! A new source first stores its intent to create the slot, and only then creates it. So a slot that a crash leaves
 //! behind is known to belong to this source.
 //!
-//! The `assembly` turns the messages of the `feed` into steps, and has the state of all tables. The `copier` reads
-//! existing rows. `kept` reports which steps are stored. To *compare* a table is to copy it again, and to correct the
-//! rows that differ in its topic.
+//! For example, a source begins with a table of a million rows. Each call of `next` returns one step: the transactions
+//! that the `assembly` has built from the messages of the `feed`, or a chunk that the `copier` has read. If both have
+//! work, they take turns. When the caller has stored a step, it reports the number and the WAL position of that step
+//! (its `Mark`) through `kept`. Only then may the slot release that WAL.
 //!
-//! `assembly.copied` without records and with `false` makes a step that only stores the progress. *Whole* transactions
-//! are those whose commit was read, and the assembly `is_between` if no transaction is open. An *obstacle* is a reason
-//! to stop one table while the others continue. A *refusal* reports that the caller could not write to a topic.
+//! If the upkeep finds a change that the stream omits, such as an attached partition, it *compares* the table: the
+//! table is copied again, and the rows that differ are corrected in its topic.
 
 mod idle_checks;
 mod wait_for_source;
@@ -57,6 +57,8 @@ const GATHERING: Duration = Duration::from_millis(5);
 const TURN: Duration = Duration::from_millis(200);
 /// The approximate time until copied rows are stored in the log.
 const COPIED_SOON: Duration = Duration::from_millis(500);
+/// While tables are being copied, the status is reported this many times as often as a copy causes a check of the
+/// catalog.
 const REPORTS_PER_CHECK: u32 = 20;
 /// How often tables and the slot are checked if heartbeats are disabled.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +76,9 @@ pub struct Capture {
     confirmation: Confirmation,
     /// The first step must be stored before the slot is created.
     is_new: bool,
+    /// The steps that `next` has not returned yet.
     ready: VecDeque<CaptureStep>,
+    /// When the changes must let a waiting copy continue.
     turn_ends: Instant,
     /// Complete transactions are held until this time, to be combined with later ones.
     gathers_until: Instant,
@@ -155,6 +159,7 @@ impl Changes for Capture {
         std::mem::take(&mut self.assembly.has_column_change).then(|| self.assembly.progress.write())
     }
 
+    /// Notes that the caller could not write to `topic`. The next upkeep stops its table, while the others continue.
     fn refuse(&mut self, topic: String, error: CaptureError) {
         self.assembly.refusals.push((topic, error));
         self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON);
@@ -223,7 +228,9 @@ impl Capture {
         self.assembly.is_catalog_stale || self.assembly.is_comparison_due()
     }
 
-    /// Queues the whole transactions. Returns `false` if they must wait for the end of the open one.
+    /// Queues the *whole* transactions, whose commits were read, as a step. A check of the catalog may have to come
+    /// first, which is possible only between transactions. Returns `false` if they must wait for the end of the open
+    /// one.
     fn flush(&mut self) -> Result<bool, CaptureError> {
         let is_current = self.assembly.is_catalog_current();
         if self.assembly.is_between() && self.needs_catalog() {
@@ -234,7 +241,8 @@ impl Capture {
         Ok(!self.assembly.has_whole())
     }
 
-    /// The next message; `None`: something else is due.
+    /// Waits for the next message. Returns `None` if other work is due first. `gathers` says that whole transactions
+    /// wait for `gathers_until`.
     async fn wait(
         &mut self,
         gathers: bool,
@@ -281,7 +289,8 @@ impl Capture {
         self.upkeep_due = self.upkeep_due.min(Instant::now() + COPIED_SOON.max(pause));
     }
 
-    /// Creates the slot after the intent to create it is stored.
+    /// Creates the slot after the intent to create it is stored, and starts the stream. Here and elsewhere,
+    /// `assembly.copied` without records makes a step that only stores the progress.
     async fn prepare(&mut self) -> Result<(), CaptureError> {
         if self.is_new {
             // This cannot fail, because `self` holds a sender.

@@ -1,19 +1,20 @@
 //! Stops one table of the PostgreSQL source while the others continue, and resumes it later.
 //!
-//! A table stops if the catalog shows an *obstacle*, such as a missing grant, or if reading or writing it fails. Its
-//! changes are then omitted. When it continues, it is copied again, and its topic gets the difference.
+//! Suppose that the user of the source loses its grant for `orders`. The next check of the catalog finds this
+//! *obstacle*, and passes it to `set_obstacles`. `apply_stops` then stops the table, and its changes are omitted. When
+//! a later check no longer finds the obstacle, the table is copied again, and its topic gets the difference.
 //!
-//! For a cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
+//! A table also stops after a *failure*, and is then tried again after a pause. That is a failed query, or a *refusal*:
+//! the task that writes the log could not store the records of its topic. If no copy could replace the changes that a
+//! running table would miss, as with `snapshot = 'never'`, the whole source stops instead. `can_stop_alone` decides
+//! that.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records. Its
+//! `stopped` has the obstacles and failures, which say what should happen. The `phase` in `progress.tables` says what
+//! the source really does with a table, and is stored for a restart.
+//!
+//! For a new cause that the catalog shows, add an obstacle in `look_at_tables`. For any other, call
 //! [`Assembly::stop_table`].
-//!
-//! A table `has_begun` if its changes were captured until now. If no copy could replace the changes that it misses, as
-//! with `snapshot = 'never'`, the whole source stops instead. A *refusal* reports that the task that writes the log
-//! could not store the records of a topic.
-//!
-//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
-//! writes each table to a topic of its own. Its `tables` are the captured tables, by oid. `stopped` has the *causes*:
-//! the obstacles, and the failures with the time of their next attempt. `progress.tables` is stored for a restart, and
-//! has the `phase` of each table, which says what the source really does with it.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +91,7 @@ impl Assembly {
         stopped.forget_recovered(source, |name| !behind.contains(name));
     }
 
-    /// Makes the phase of a table agree with its causes.
+    /// Stops a table that has an obstacle or a failure, or continues a stopped one that no longer has any.
     fn stop_or_continue(&mut self, oid: u32) {
         if let Some((table, phase)) = self.tables.get(&oid).zip(self.progress.tables.phase(&oid))
             && let Some(event) = self.stopped.event_for(&self.source, &table.name, phase)

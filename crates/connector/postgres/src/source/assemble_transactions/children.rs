@@ -2,18 +2,17 @@
 //!
 //! In PostgreSQL, a query of a parent table includes the rows of its children, but the change stream names only the
 //! child. For the captured parent to give the same answers, the source writes such a change to the parent's topic too.
-//! A parent and its descendants are a *family*, and a *route* maps the columns of one member to those of the parent. If
-//! the members change, the parent is copied again and compared with its topic.
+//! A parent and its descendants are the *members* of a *family*.
 //!
-//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
-//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
-//! oid. Its `progress` is the state that is stored for a restart. Setting `is_catalog_stale` makes the main loop read
-//! the catalog before the next transactions become visible. `open` is the open transaction.
+//! For example, `capitals (id, name, state)` has the oid 16400 and inherits from `cities (id, name)`. An insert of
+//! `(1, 'Austin', 'TX')` into `capitals` becomes `(1, 16400, 'Austin')` in `cities`. The added column is `tableoid`,
+//! which a parent with a key needs because a key is unique only within one member. A [`Route`] has this mapping of
+//! columns. It is built from the child's *description*, the `Relation` message that lists its columns.
 //!
-//! To *describe* a table is to process a `Relation` message, which lists its columns, and `described` has the results.
-//! A parent gets such descriptions from the routes of its members. A key is unique only within one member, so a parent
-//! with a key also has the column `tableoid`, the oid of the member. In a message, the `key_type` `'O'` means that the
-//! old row has all columns, and not only the key.
+//! [`Assembly`] (`assemble_transactions.rs`), which turns the stream into records, first passes each message to
+//! `take_for_parents`. After each check of the catalog, the main loop calls `set_families`. If a child has joined or
+//! left, the stream does not have its rows. The parent is then *compared*: it is copied again, and its topic is
+//! corrected.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -32,8 +31,10 @@ pub(super) struct Children {
     families: BTreeMap<u32, Family>,
     /// The parents of which each table is a member.
     parents: HashMap<u32, Vec<u32>>,
-    /// All tables, because the change stream does not describe one again when it joins or leaves a family.
+    /// The last description of every table, because the stream does not repeat it when a table joins or leaves a
+    /// family.
     streamed: HashMap<u32, Relation>,
+    /// For each member, the routes to its parents. They are built at its first change.
     routes: HashMap<u32, Arc<[Route]>>,
     /// The columns with which each parent was last described.
     shapes: HashMap<u32, Arc<[ColumnInfo]>>,
@@ -54,6 +55,7 @@ struct Route {
     columns: Arc<[ColumnInfo]>,
     /// For each column, its position in the member. `None` for `tableoid`.
     positions: Vec<Option<usize>>,
+    /// The oid of the member, as the value of `tableoid`.
     member: ColumnData,
     /// Whether an update or a delete shows which row of the parent it changes.
     identifies_rows: bool,
@@ -85,6 +87,8 @@ impl Assembly {
 
     /// Applies a message to the parents that it concerns. Returns `true` if its own table is one of them. The message
     /// is then fully handled, because a parent is also a member of its own family.
+    ///
+    /// In a message, the `key_type` `'O'` means that the old row has all columns, and not only the key.
     pub(super) fn take_for_parents(
         &mut self,
         message: &mut LogicalReplicationMessage,
@@ -97,7 +101,7 @@ impl Assembly {
                 let identity = Identity::from_char(*replica_identity);
                 let relation = Relation { name, identity, columns: columns.clone() };
                 self.is_catalog_stale |= !self.children.is_known(*relation_id, &relation);
-                self.children.note(*relation_id, relation);
+                self.children.store_description(*relation_id, relation);
                 return Ok(self.children.families.contains_key(relation_id));
             }
             M::Truncate { relation_ids, .. } => return self.truncate_members(relation_ids, lsn).map(|()| false),
@@ -183,6 +187,8 @@ impl Assembly {
         }
     }
 
+    /// Processes the columns of `route` as if the stream had described the parent with them, unless that is done
+    /// already.
     fn describe_parent(&mut self, route: &Route, lsn: u64) -> Result<(), CaptureError> {
         let earlier = self.children.shapes.insert(route.parent, Arc::clone(&route.columns));
         if earlier.is_some_and(|earlier| earlier == route.columns) && self.described.contains_key(&route.parent) {
@@ -191,6 +197,8 @@ impl Assembly {
         self.describe(route.parent, route.name.clone(), Identity::Default, &route.columns, lsn)
     }
 
+    /// The routes from `member` to its parents. If its description has other columns than the last check of the catalog
+    /// has found, this reads the parents from the catalog again.
     fn routes(&mut self, member: u32) -> Result<Arc<[Route]>, CaptureError> {
         if let Some(known) = self.children.routes.get(&member) {
             return Ok(Arc::clone(known));
@@ -227,7 +235,7 @@ impl Children {
 
     /// Stores the new description of a table. Its parents get an empty shape, so that they are described again with its
     /// next change, because their grants can have changed too.
-    fn note(&mut self, oid: u32, relation: Relation) {
+    fn store_description(&mut self, oid: u32, relation: Relation) {
         self.streamed.insert(oid, relation);
         self.routes.remove(&oid);
         self.shapes.extend(self.parents.get(&oid).into_iter().flatten().map(|parent| (*parent, Arc::default())));

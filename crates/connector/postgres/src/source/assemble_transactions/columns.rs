@@ -1,18 +1,18 @@
 //! Keeps track of what the PostgreSQL source must report about its tables, besides their rows.
 //!
-//! - The change stream describes a table before its first change, and after each migration. The source remembers that
-//!   description, and publishes new ones in a topic of its own.
-//! - Values can show that a SQL column must change, as with an array of more dimensions, or a new label of an enum.
-//! - The log must know which topics have all their rows, so that queries and sinks do not rely on a partial copy.
-//! - A partition can log only the key of an old row, although the stream declares that row as whole.
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into *steps*, the
+//! atomic writes of the source. It calls them for four purposes:
 //!
-//! These are methods of [`Assembly`], which turns the change stream into *steps*, the atomic writes of the source. Its
-//! `tables` come from the catalog, and `progress.tables` is what it stores about each table for a restart. Setting
-//! `has_column_change` makes the writer update the SQL tables.
-//!
-//! `open` is the open transaction, and `part` has its records. `described` has the last description of each table in
-//! the stream. `reported` is the list of tables that the log last got. The *outbox* is a table whose rows become
-//! events.
+//! - The stream lists the columns of a table before its first change, and after each migration. After
+//!   `ALTER TABLE orders ADD note text`, `describe` stores the new list in `described`, where the following changes
+//!   find it. It also publishes the list in a topic of the source.
+//! - A value can show that a column of Daybook's SQL table must change. If a column `integer[]` gets `{{1},{2}}`, it
+//!   needs two dimensions. `measure` and `notice_labels` then set `has_column_change`, which makes the writer update
+//!   the SQL tables.
+//! - Queries and sinks must not rely on a table whose copy has not ended. `take_topics` gives the next step the list of
+//!   complete and incomplete topics, if that differs from the list last `reported`.
+//! - A partition can log only the key of an old row, although the stream declares that row as whole. `logs_old_rows`
+//!   decides whether an update or a delete can trust the declaration.
 
 use std::sync::Arc;
 
@@ -72,7 +72,8 @@ impl Assembly {
         }
     }
 
-    /// Notes the partitioned tables whose partitions all log whole old rows by now. Call it after the catalog was read.
+    /// Notes the partitioned tables whose partitions all log whole old rows by now. That holds for the transactions
+    /// after `read_at`, the WAL position at which the catalog was read. Call it after each such read.
     pub(super) fn note_full_partitions(&mut self) {
         self.key_only_until.retain(|oid, until| {
             let Some(table) = self.tables.get(oid) else { return false };

@@ -1,25 +1,21 @@
 //! Begins and finishes the *comparisons* of the PostgreSQL source.
 //!
-//! A comparison copies a table a second time, and corrects the rows that differ in its topic. A user can request one.
-//! The source also starts one after a change that the stream omits, such as a dropped partition, and this file checks
-//! for those before later changes are emitted.
+//! The change stream omits some changes. If a partition with the keys 1 to 100 is dropped, no delete arrives, and the
+//! topic of the table still has these rows. A comparison repairs that: the source copies the table a second time, and
+//! the writer of the log corrects the topic by the difference, here with 100 deletes. A user can request one too, also
+//! as a *report*, which only counts the differences.
 //!
-//! Such a copy is read like a first one, in *pieces*: ranges of keys that each have their own snapshot. A change that
-//! the copy does not include goes to the copy too, so the copy equals the table as soon as the stream has passed the
-//! snapshots of all its pieces.
+//! The second copy is read in *pieces*: ranges of keys that each have their own snapshot. Meanwhile, `destination`
+//! sends each change that the copy does not include to the copy too. So the copy equals the table as soon as the stream
+//! has passed the snapshots of all its pieces.
 //!
-//! A *step* is one atomic write of the source. A *report* is a comparison that only counts the differences. A
-//! comparison *holds* the changes of its table back from the topic if the rows there are out of date.
-//!
-//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
-//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
-//! oid. Its `progress` is the state that is stored for a restart. `progress.tables` has the phase of each table, and
-//! the `reason` of its comparison. `comparison_inputs` receives the requests of users. `unchecked` has the changed
-//! tables with partitions or children, whose files must be checked before the next step.
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the stream into *steps*, the atomic
+//! writes of the source. The main loop calls `is_catalog_current` before it emits a step, to notice such omitted
+//! changes. After each check of the catalog, it calls `prepare_copies` and `finish_comparisons`. `progress.tables` has
+//! the phase of each table by its oid, and is stored for a restart.
 //!
 //! A change of a row that is not copied yet is skipped, so the next snapshot of that table must see its transaction.
-//! `saw` clears the list of these transactions, which is also done when a copy ends. `fence` returns a transaction id
-//! above those of all transactions that have written.
+//! `saw` clears the list of these transactions, which is also done when a copy ends.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +56,11 @@ impl Assembly {
             || (tables.has_comparisons() && tables.compared().all(|(_, phase)| phase.can_finish_comparison()))
     }
 
-    /// Begins the requested comparisons, and prepares the copies that have no piece yet. Each gets its key, and in
-    /// `after` a transaction id below which its first snapshot must see everything. Call it after the catalog was read.
+    /// Begins the requested comparisons, and prepares the copies that have no piece yet. Call it after the catalog was
+    /// read.
+    ///
+    /// Each copy gets the columns of its key. It also gets in `after` the result of `fence`, a transaction id above
+    /// those of all transactions that have written. Its first snapshot must see everything below that id.
     pub fn prepare_copies(&mut self) -> Result<(), CaptureError> {
         self.unchecked.clear();
         self.is_awaited = self.connection.value(IS_AWAITED)?.is_some_and(|value| value == "t");
@@ -127,6 +126,10 @@ impl Assembly {
 
     /// Decides whether a change of a row goes to the topic, or also to the second copy. `None` if a copy that will be
     /// published already includes the change, or if the table is stopped.
+    ///
+    /// A change that the second copy includes still goes to the topic, unless the reason of the comparison
+    /// `holds_changes`. That is so if the rows in the topic are out of date, so that the change must not be added to
+    /// them.
     pub(super) fn destination(
         &mut self,
         table: &TableEncoding,

@@ -1,24 +1,17 @@
 //! Keeps the PostgreSQL source from publishing values that its options mask or omit, or that its user may not select.
 //!
 //! The options name tables and columns as they were called once. If `email` is masked and then renamed to `contact`,
-//! the mask must follow. The *lineage* records to which tables and columns each option applies now, and this file
-//! updates it from the catalog. A table stops if it is unclear what may be published, until the user names it in an
-//! option.
+//! the mask must follow. The *lineage* records to which tables and columns each option applies now. It is part of
+//! `progress`, the state that is stored for a restart, and `source` has a copy beside the options.
 //!
-//! The lineage has the names of the current catalog, but a change in the stream has those of its own time. So the
-//! columns of a change are matched by their positions.
+//! The catalog can already say `contact` while the stream still has changes with `email`. So the columns of a change
+//! are matched by their positions. Each gets a *treatment*, which is to publish, mask or omit it. If it is unclear what
+//! may be published, the table is *withheld*: it stops until the user names it in an option, or grants a right.
 //!
-//! The *treatment* of a column is to publish, mask or omit it, and a value that is not published is *withheld*. A
-//! *description* is a `Relation` message of the stream, which lists the columns of a table. To *compare* a table is to
-//! copy it again, and to correct its topic.
-//!
-//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the change stream into records, and
-//! writes each table to a topic of its own. Its `tables` are the captured tables as the catalog last showed them, by
-//! oid. Its `progress` is the state that is stored for a restart. It owns the lineage. `source` has the options and a
-//! copy of that lineage, and `withholding` has the names and grants of all tables. `described` has the last description
-//! of each table, with its treatments. An *obstacle* is a reason to stop one table while the others continue. Setting
-//! `is_catalog_stale` makes the main loop read the catalog before the next transactions become visible. Setting
-//! `has_column_change` makes the writer update the SQL tables.
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the stream into records. Each check of
+//! the catalog calls `observe_tables`, which updates the lineage. When the stream *describes* a table, which lists its
+//! columns before its changes, `observe_if_changed` first makes the lineage current. `logged_table` then assigns the
+//! treatments, and the result is kept in `described` for the changes that follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +33,7 @@ use crate::source::{CaptureError, slot};
 /// column grants. The stream can still have changes of them, whose grants can no longer be checked.
 const DROPPED_LIMITED_MAX: usize = 256;
 
+/// The names and grants of all tables of the database, by oid, as they were last read.
 #[derive(Debug)]
 pub(crate) struct Withholding {
     tables: GrantedTables,
@@ -127,7 +121,8 @@ impl Assembly {
         tables.filter_map(|table| Some((table.name.clone(), obstacle(table)?))).collect()
     }
 
-    /// Compares the tables whose topic or whose withheld columns have changed.
+    /// Schedules a second copy of each table whose topic or whose masked and omitted columns have changed. That copy
+    /// corrects the earlier records.
     pub fn compare_treated_otherwise(&mut self) {
         let mut changed = Vec::new();
         for table in self.tables.values().filter(|table| self.source.takes(&table.name)) {
@@ -143,6 +138,9 @@ impl Assembly {
         changed.iter().for_each(|oid| self.progress.compare(*oid, ComparisonReason::Options));
     }
 
+    /// Updates the lineage if the catalog has other facts about the table than before. It then sets `is_catalog_stale`,
+    /// so that the main loop checks all tables before the next transactions become visible.
+    ///
     /// Call it for each description in the change stream, which follows every change of a table or of its grants.
     pub(super) fn observe_if_changed(&mut self, oid: u32) -> Result<(), CaptureError> {
         // A transaction is streamed shortly before other sessions see it. Most first descriptions follow no change.
@@ -165,7 +163,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// The table with the columns that it had at the position of the change stream.
+    /// Assigns a treatment to each of the `columns` with which the stream has described a table, and returns how its
+    /// rows become records.
     pub(super) fn logged_table(&self, oid: u32, name: TableName, columns: Vec<ColumnOf>) -> TableEncoding {
         let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
         let treatments = match self.withholding.tables.get(&oid) {
@@ -216,6 +215,7 @@ impl Assembly {
         self.stop_table(root, error.into())
     }
 
+    /// Why the table must stay stopped: its user lacks a grant, or it is unclear what may be published.
     fn obstacle(&self, table: &GrantedTable) -> Option<CaptureError> {
         table.missing_grant(&self.source).or_else(|| Some(self.source.withholding_obstacle(&table.facts)?.into()))
     }
@@ -238,7 +238,8 @@ impl Assembly {
     }
 }
 
-/// 0 if all columns are published to the default topic.
+/// A hash of the topic of a table and the treatments of its columns. 0 if all columns are published to the default
+/// topic.
 pub(super) fn treatment_fingerprint(source: &DatabaseSource, table: &CatalogTable) -> u32 {
     let key = table.key();
     let is_key = |name: &str| key.iter().any(|column| column.name == name);

@@ -1,26 +1,25 @@
 //! Follows `ALTER TABLE` while the PostgreSQL source runs.
 //!
-//! The change stream omits the statement, and only describes the table again before its next change. This file matches
-//! each such description with the catalog. A *reading* is one possible assignment of the streamed columns to the
-//! table's column numbers. If earlier records may no longer be right, the table is *compared*: it is copied again, and
-//! its topic gets the difference.
+//! The change stream omits the statement. It only *describes* the table again before its next change, with the names
+//! and types of its columns. The source needs the permanent number of each column, which only the catalog has, and the
+//! catalog can already be several migrations ahead of the stream.
 //!
-//! The catalog is ahead of the change stream. A description in the stream is *doubtful* if its changes might not give the
-//! rows that the table has now: its columns have several readings, or it has another key or type. Such a change is left
-//! to a copy of the table. The description is tried again when the stream has reached the time of the catalog.
+//! For example, the stream describes `(id, cost)`, and the catalog has `id` as column 1 and `price` as column 2. If it
+//! has never had other columns, the only *reading* of the description is `[1, 2]`: `cost` was renamed later. After
+//! drops and additions, several readings can fit.
+//!
+//! A description is *doubtful* if no reading can be chosen, or if it has an earlier key or type than the table has now.
+//! Its changes are then skipped, and the table is *compared*: it is copied again, and its topic gets the difference.
+//! The description is tried again when the stream has reached the time of the catalog. That time is `altered_before` in
+//! the table's *known* definition, which the source stores in its `progress` for a restart. The known definition holds
+//! for all transactions that commit after that WAL position.
+//!
+//! These are methods of [`Assembly`] (`assemble_transactions.rs`), which turns the stream into records. It calls
+//! `numbered_table` for each description, and `changed_table` for each change. The main loop calls `follow_tables`
+//! after each check of the catalog. Setting `is_catalog_stale` requests such a check, and setting `has_column_change`
+//! makes the writer update the SQL tables with the next *step*, which is one atomic write of the source.
 //!
 //! Invariant: no change is emitted under a doubtful description, unless its table cannot be compared.
-//!
-//! These are methods of [`Assembly`], which turns the stream into records. Its `progress` is what the source stores for
-//! a restart. That has the *known* columns of each table, with WAL positions such as `altered_before`: the known
-//! definition holds for all transactions that commit after that position. The *treatment* of a column is to publish,
-//! mask or omit it.
-//!
-//! `tables` has the captured tables as the catalog last showed them, `open` is the open transaction, and `described`
-//! has the last description of each table. `withholding` has the grants of all tables, and `children` the tables that
-//! use `INHERITS`. Setting `is_catalog_stale` makes the main loop read the catalog before the next transactions become
-//! visible. Setting `has_column_change` makes the writer update the SQL tables with the next *step*, which is one
-//! atomic write of the source.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -91,7 +90,8 @@ impl Assembly {
         Ok(uncompared.iter().filter_map(|oid| self.tables.get(oid)).map(warning).collect())
     }
 
-    /// Removes the progress of the tables that are not `captured`. Their last changes still need their keys.
+    /// Removes the progress of the tables that are not `captured`. The stream can still have changes of them, which
+    /// need their keys. So their definitions stay in `removed` until the stream has passed the present end of the WAL.
     pub fn retain_tables(&mut self, captured: &BTreeMap<u32, CatalogTable>) -> Result<(), CaptureError> {
         let lsn = self.progress.lsn;
         self.migrations.removed.retain(|_, (_, end)| lsn < *end);
@@ -307,7 +307,8 @@ impl Assembly {
         }
     }
 
-    /// A grant, or a new name that an option mentions, changes what the records must have of an existing column.
+    /// Compares a table if a column has another *treatment* than before, which is to publish, mask or omit it. A grant
+    /// can cause that, or a new name that an option mentions.
     fn follow_treatments(&mut self, table: &CatalogTable) {
         let treatments = table::treatments(&self.source, table);
         let Some(known) = self.progress.tables.get_mut(&table.oid).and_then(|progress| progress.known.as_mut()) else {
@@ -341,7 +342,8 @@ impl Assembly {
         Ok(())
     }
 
-    /// Returns `false` if the table cannot be compared.
+    /// Schedules a comparison of the table. Returns `false` if the source does not capture its rows, or may not copy
+    /// them.
     fn compare_altered(&mut self, oid: u32, name: &TableName, reason: ComparisonReason) -> bool {
         if !self.source.takes(name) {
             return false;
