@@ -100,6 +100,7 @@ impl Sinks {
         Ok(SinkLog::new(self.shard().clone(), self.definition(name)?.stored()))
     }
 
+    /// Computes the row of a sink in `daybook.sinks`, from what the sink has stored in the log and from its lease.
     fn status(&self, definition: &CatalogItem) -> Result<SinkStatus, SqlError> {
         let sink = definition.sink()?;
         let stored = self.shard().sink(definition.name.clone());
@@ -349,6 +350,8 @@ impl SinkControl for Sinks {
         answered.await.map_err(|_| stopped())?
     }
 
+    /// Waits until the sink has committed `lsn` in its target. A position from before a restore (`restored_ends`) does
+    /// not count, because that LSN can mean another entry now.
     async fn wait(&self, name: &str, lsn: Lsn) -> Result<(), SqlError> {
         self.shard().wait_applied(lsn).await;
         let started = Instant::now();

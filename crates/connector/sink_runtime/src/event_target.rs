@@ -1,30 +1,28 @@
 //! The target of a sink `INTO EVENTS`, which appends the rows of a query as events to the streams of one *category* of
 //! this cluster, such as `order-…`.
 //!
-//! Each row names its *cause*, the input record that has led to it. An *erasure* of that record's key must remove the
-//! event too. The sink sends its rows in batches, each of which ends at an LSN, its *mark*. A row that cannot be
-//! appended is *parked* for a retry. The *state* of a view is its stored result, which is built again when its query
-//! changes.
+//! Suppose that a view emits `OrderExpired` for the stream `order-7` one hour after `OrderPlaced`. The row names that
+//! input event as its *cause*. The sink calls `write` with batches of such rows, which become `pending` events. A row
+//! that cannot be appended is refused, and the sink *parks* it for a retry. `commit` appends the events and stores the
+//! position with one command, so a crash or an election neither loses nor repeats a row.
 //!
-//! One command appends the events and stores the position, so a crash or an election neither loses nor repeats a row. That is
-//! not enough if the view of the sink gets a new state. Suppose that a view emits `OrderExpired` one hour after `OrderPlaced`,
-//! and that a user changes this to two hours. The new state emits the event again for an order that expired 30 minutes ago.
+//! That is not enough if a user changes the query to two hours. The stored result of the view, its *state*, is then
+//! built again, and emits the event a second time for an order that expired 30 minutes ago. Therefore each event has a
+//! tag, which is a hash of its cause, its stream and its type. When the state changes, the sink stores the end offsets
+//! of its topic, and from then on it omits a row if an event before those offsets has its tag. One state can still emit
+//! several events with the same tag, such as one for each item of an order.
 //!
-//! Therefore each event has a tag, which is a hash of its cause, its stream and its type. When the state changes, the sink
-//! stores the end offsets of its topic, and from then on it omits a row if an event before those offsets has its tag. One
-//! state can still emit several events with the same tag, such as one for each item of an order.
+//! Each batch ends at an LSN, its *mark*. The same rule applies if a batch was interrupted, and the view then computes
+//! other rows for it. So a commit must have all events of a cause or none, and the sink divides a batch only between
+//! two values of `cause_position`. If one value has too many rows for that, the position records it, and the sink fails
+//! instead of applying the rule.
 //!
-//! The same rule applies if a batch was interrupted, and the view then computes other rows for it. So a commit must have
-//! all events of a cause or none, and the sink divides a batch only between two values of `cause_position`. If one value
-//! has too many rows for that, the position records it, and the sink fails instead of applying the rule.
+//! An *erasure* removes the records of a key, and must also remove the events that they have caused. Two invariants
+//! ensure that:
 //!
-//! Invariants:
-//! - Apply accepts no event whose cause was erased by its key. See `causes`.
-//! - The topic records from which topics it is derived before it gets their events.
-//!
-//! *Apply* is the code that executes the commands of the log on every member. A `DerivedFrom` lists the topics from
-//! which data was computed, each with the LSN up to which erasures are already reflected in that data. An *epoch*
-//! numbers the connections of a sink.
+//! - The topic records from which topics it is derived before it gets their events, so that a later erasure finds it.
+//! - *Apply*, the code that executes the commands of the log, accepts no event whose cause was erased by its key. See
+//!   `causes`.
 
 mod causes;
 mod rows;
@@ -77,12 +75,14 @@ pub(crate) struct EventTarget {
     log: SinkLog,
     sink: SinkDefinition,
     view: ViewHandle,
-    /// The input topics when the connection began. A view of all events can begin to read further ones.
+    /// The input topics when the connection began, each with the LSN up to which the view reflects its erasures. A view
+    /// of all events can begin to read further topics.
     inputs: DerivedFrom,
     /// Whether each event has only data of the stream or the key that it names as its cause.
     has_one_cause: bool,
     /// The definitions in which the sink was last found to be in no forbidden cycle.
     checked_definitions: Arc<Definitions>,
+    /// The number of this connection of the sink.
     epoch: Epoch,
     stored: StoredPosition,
     /// The mark of the batch that an earlier connection has appended only in part.
@@ -204,7 +204,7 @@ impl EventTarget {
         self.log.shard.catalog().topic_by_id(self.stored.topic).cloned().ok_or_else(deleted)
     }
 
-    /// Makes the sink omit the rows for which the topic has an event now.
+    /// Records the present end offsets of the topic. From now on, a row is omitted if an event before them has its tag.
     fn begin_state(&mut self) {
         let cut = self.log.shard.cut_of(&[self.stored.topic]);
         self.stored.earlier_ends = cut.partitions().map(|(_, cut)| cut.end).collect();
@@ -274,8 +274,8 @@ impl EventTarget {
         Ok(tags.into_iter().zip(first).filter(|(_, first)| first.is_some_and(is_earlier)).map(|(tag, _)| tag).collect())
     }
 
-    /// `known` has the earlier answers. If a stream is deleted after this call, apply refuses the commit, and the next
-    /// connection asks again.
+    /// Whether `stream` was permanently deleted. `known` caches the answers. If a stream is deleted after this call,
+    /// apply refuses the commit, and the next connection asks again.
     fn is_tombstoned(&self, stream: &StreamName, known: &mut BTreeMap<StreamName, bool>) -> Result<bool, Fault> {
         if let Some(is_tombstoned) = known.get(stream) {
             return Ok(*is_tombstoned);
@@ -287,7 +287,8 @@ impl EventTarget {
         Ok(is_tombstoned)
     }
 
-    /// A new record batch begins whenever the partition changes, so that positions have the order of the rows too.
+    /// Turns the pending events into the command that appends them. A new record batch begins whenever the partition
+    /// changes, so that positions have the order of the rows too.
     fn take_events(&mut self) -> Result<AppendEvents, Fault> {
         let topic = self.topic()?;
         refuse_validating_topic(&topic)?;

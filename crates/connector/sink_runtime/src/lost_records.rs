@@ -9,11 +9,9 @@
 //!
 //! A new sink begins with the records that remain. What was removed before its creation is therefore not a loss.
 //!
-//! [`DeliveryProgress`] (`progress.rs`) is how far the sink has recorded itself to be, and its `committed.offsets` has
-//! the next offset of each partition. [`StoredSink`] is all that the log has about the sink. Its `needed` names the
-//! topic whose records the sink *holds*, which keeps retention from removing them. `topic_history` has the LSNs at
-//! which records of a topic were last `trimmed` and `compacted`. `reloads` counts the statements `ALTER SINK … RELOAD`,
-//! after which the sink reads its topic again.
+//! A sink that reads calls `loss_in` for each chunk of records. For one that does not read, such as a paused one, the
+//! status calls `is_passed`. Both start from the next offset of each partition, which is `committed.offsets` in the
+//! sink's [`DeliveryProgress`]. For a partition that the sink has not begun, [`Start`] supplies that offset.
 
 use daybook_connector_api::sink::Origin;
 use daybook_handle::{ShardClient, StoredSink};
@@ -35,8 +33,9 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// `held_since` is the result of [`held_since`]. After a later removal, the start at that time is no longer known, so
-    /// all missing records count as lost.
+    /// Begins at the first remaining record, if the earlier ones were removed before `held_since`, the result of
+    /// [`held_since`]. The history of a topic has only the LSN of its last trim and of its last compaction. If that is
+    /// later, the start at `held_since` is no longer known. The offset is then 0, so all missing records count as lost.
     pub fn of(shard: &ShardClient, partition: PartitionId, held_since: Option<Lsn>) -> Self {
         let start = shard.partition(partition).map_or(Offset(0), |ends| ends.start_offset);
         let compacted = shard.compaction(partition).to;
@@ -48,8 +47,11 @@ impl Start {
     }
 }
 
-/// The LSN since which a sink with these `offsets` has held all records of the partitions that it has not begun. `None`
-/// if it reads its topic a second time, because it has released the records that it had delivered.
+/// The LSN since which retention has waited for the sink in the partitions that it has not begun. That is `created`,
+/// the creation of the sink.
+///
+/// `None` if the sink has no `offsets`, although it has written rows or `ALTER SINK … RELOAD` has run (`reloads`). It
+/// then reads its topic a second time, and the records that it had delivered may rightly be gone.
 pub(crate) fn held_since(created: Lsn, reloads: u64, progress: &DeliveryProgress, offsets: &[i64]) -> Option<Lsn> {
     (!offsets.is_empty() || reloads == 0 && progress.rows_written == 0).then_some(created)
 }
@@ -76,7 +78,8 @@ pub(crate) fn loss_in(chunk: &Chunk, partition: PartitionId, from: Offset, known
     Some((Origin { partition: partition.index, offset: from, ordinal: LOST_RECORDS }, reason))
 }
 
-/// Whether retention, a request or compaction has passed the position of a sink that is not reading now.
+/// Whether retention, a request or compaction has passed the position of a sink that is not reading now. `stored` is
+/// all that the log has about the sink, and its `needed` names the topic from which the sink still needs records.
 pub(crate) fn is_passed(
     shard: &ShardClient,
     sink: &CatalogItem,

@@ -1,20 +1,17 @@
 //! What the log stores about a sink, and how the sink reads and changes it (`docs/formats/sinks.md`).
 //!
-//! There are two JSON values. [`DeliveryProgress`] says how far the sink is, and is written with every commit.
-//! [`Report`] has the state that users see, and everything that is large or changes rarely. [`SinkLog`] proposes the
-//! commands that store them.
+//! A sink sends rows to a *target* outside the log, and must know after a crash what the target can have. The log keeps
+//! two JSON values for it, and [`SinkLog`] proposes the commands that store them. [`DeliveryProgress`] says how far the
+//! sink is, and is written with every commit. [`Report`] has the state that users see, and everything that is large or
+//! changes rarely.
 //!
-//! The progress uses these terms:
+//! For example, a sink has delivered all rows up to LSN 16, and is about to send those up to 21. It first *announces*
+//! that with `sent = 21`. It then commits the rows in the target, which stores the *position* 21 with them, and then
+//! sets `committed` to that position. After a crash, the next connection compares the position in the target with these
+//! two fields. A row that the target refuses is *parked*: it waits in the log for a retry.
 //!
-//! - An *epoch* numbers the connections of a sink. The target refuses writers with an older epoch.
-//! - A *load* sends all rows of a table again. It is needed when the [`Basis`] of the table changes.
-//! - A *generation* increases with each load, and after a restore, when LSNs and offsets can be used again.
-//! - A *parked* row is one that the target has refused, and that waits for a retry.
-//!
-//! A sink sends either *upserts*, which replace the row of a key, or *appends*. A *growing result* is a view whose new
-//! rows are appended, in batches that each end at an LSN, the *mark*. The *position* is what the target stores with
-//! each commit. Before the sink sends the rows of an LSN, it *announces* that LSN in `sent`. An *erasure* removes a
-//! person's data, and needs to know where sinks have written.
+//! A sink sends either *upserts*, which replace the row of a key, or *appends*. If the [`Basis`] of a table changes,
+//! the sink *loads* it, which sends all its rows again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,8 +53,11 @@ pub(crate) struct SinkLog {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DeliveryProgress {
-    /// The last epoch that may have written.
+    /// The last *epoch* that may have written. Epochs number the connections of a sink, and the target refuses older
+    /// ones.
     pub epoch: Epoch,
+    /// Increases with each load, and after a restore, when LSNs and offsets can be used again. It is part of the id of
+    /// an appended row, so that the target does not take a new row for a duplicate.
     pub generation: u64,
     /// For a sink with one input, what the rows of this generation come from.
     pub basis: Option<Basis>,
@@ -80,7 +80,8 @@ pub(crate) struct DeliveryProgress {
     /// For upserts, the tables whose progress differs from that in the report.
     #[serde(skip_serializing_if = "ProgressOfTables::is_empty")]
     pub tables: ProgressOfTables,
-    /// For a growing result, the last batch that was announced. Views read this field and the next by their names.
+    /// For a sink that appends the new rows of a view, the last batch that was announced. Each batch ends at an LSN,
+    /// its *mark*. Views read this field and the next by their names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<MarkedBatch>,
     /// The input at the marks that are in use.
@@ -119,7 +120,8 @@ pub(crate) struct Report {
     pub failed_at: Option<TimestampMs>,
     #[serde(default, skip_serializing_if = "RecentErrors::is_empty")]
     pub recent_errors: RecentErrors,
-    /// Erasures read this field by its name. It is not in [`DeliveryProgress`], which every commit writes to the log.
+    /// Where the sink has written, which an *erasure* of a person's data must know. Erasures read this field by its
+    /// name. It is not in [`DeliveryProgress`], which every commit writes to the log.
     #[serde(default)]
     pub written: WrittenLocations,
     /// An earlier progress of all tables. It is too large for every commit, and [`DeliveryProgress::tables`] overrides
@@ -278,11 +280,13 @@ impl DeliveryProgress {
         SinkPosition { offsets: self.start.clone(), ..SinkPosition::default() }
     }
 
-    /// Returns the rows of the target's position that were parked only in lost entries. Call it when
-    /// [`Self::resume_appends`] has begun a generation. The log knew the parked rows before the offsets `known`.
+    /// Returns the rows that the sink had parked, but that a restore has removed from the log. Call it when
+    /// [`Self::resume_appends`] has begun a generation.
     ///
-    /// If the position does not name all such rows of a partition, the generation begins before them instead. Rows after
-    /// them are then sent a second time.
+    /// The position in the target lists the latest `parked` rows, and has only a range of offsets for earlier ones. The
+    /// log still has the parked rows before the offsets `known`. For example, with `known` at 60 and a generation that
+    /// begins at 80, a listed row at 70 is returned. If a range includes lost rows, the generation begins before them
+    /// instead. Rows after them are then sent a second time.
     pub fn find_lost_rows(&mut self, parked: ParkedAppends, known: &[i64]) -> Vec<ParkedAppend> {
         let known = |partition: i32| known.get(partition as usize).copied().unwrap_or(0);
         for (partition, offsets) in parked.earlier {
@@ -305,7 +309,7 @@ impl DeliveryProgress {
         self.start = Vec::new();
     }
 
-    /// Withdraws the committed position, because a table lacks rows.
+    /// Moves the committed position to `partial`, because a table lacks rows. Users then cannot wait for that position.
     pub fn mark_partial(&mut self, epoch: Epoch) {
         if let Some(committed) = self.committed.take() {
             self.begin_generation(epoch);

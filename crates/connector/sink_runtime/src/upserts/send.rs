@@ -1,22 +1,18 @@
 //! Looks up the rows of a sink's input by their keys, and passes them to the writer.
 //!
-//! The keys come from the changes of a view, or from the scan of a *load*, which sends a whole table. A key without a
-//! row becomes a delete. A key is *parked*, which sets it aside with a reason, if several rows have it or if a value
-//! does not fit its column. A load leaves out the rows that the target already has.
+//! A sink keeps the tables of a target equal to views. The history of a view tells it only which keys have changed up
+//! to an LSN, which is called a *step*. Suppose that a step has the keys 7, 8 and 9. `send_step` looks them up at that
+//! LSN, and gets the *counts* 1, 0 and 2, which say how many rows have each key. It sends the row of 7, and a delete
+//! for 8. Key 9 is *parked*: it is set aside with a reason, as is a key with a value that does not fit its column.
 //!
-//! A *step* has the keys that have changed up to one LSN, each with the number of rows that it has gained. A lookup
-//! returns for each key its *count*, which is the number of rows that have it. *Old rows* are those that the target had
-//! before a load. The load deletes those whose keys it does not meet, which are called *stale*.
+//! A *load* sends a whole table, and calls `send_scanned` for each batch of its scan. It has first read the *old rows*,
+//! which the target had before. A row that equals an old one is not sent, unless `writes_all` is set. Each key that is
+//! scanned or changed is removed from the old rows. Those that remain are *stale*, and the load deletes them at its
+//! end.
 //!
-//! These are methods of [`Upserts`] (`upserts.rs`), one connection of a sink that keeps the tables of a target equal to
-//! views. A `table: usize` is an index into its `tables`, each of which has the `view` that it reads. `sent_up_to` is
-//! the LSN up to which the changes of a table are sent, `load` is its running load, and `unloaded` has the tables whose
-//! load has not ended. `note_sent` keeps the scan of a load from sending a key again. `when_readable` repeats a read
-//! until the view has reached the LSN that it needs. `later_keys` is a cache for the lookups of one LSN.
-//!
-//! `writer.write` sends the chosen rows of a batch, and parks the refused ones. `is_new` tells the target that it
-//! cannot have a key yet. If the input has no key of its own, `keys.counts_rows()` is true, and the target gets the
-//! count of each row. With `writes_all`, a load also sends the rows that the target has.
+//! These are methods of [`Upserts`] (`upserts.rs`), one connection of such a sink. A `table: usize` is an index into
+//! its `tables`. `when_readable` repeats a read until the view has reached the LSN that it needs, and `writer.write`
+//! sends the chosen rows of a batch and parks the refused ones.
 
 use std::collections::BTreeMap;
 
@@ -52,6 +48,7 @@ pub(super) struct CheckedRows {
 }
 
 impl Upserts {
+    /// Sends the row or a delete for each key of `step`.
     pub(super) async fn send_step(&mut self, table: usize, step: ChangedKeys) -> Result<(), Fault> {
         if !self.writer.connection.tables[table].keys.can_differ_in_scale() {
             return self.send_pass(table, step, Pass::All).await;
@@ -89,13 +86,14 @@ impl Upserts {
         Ok(())
     }
 
-    /// The rows at `lsn` of the first `keys`.
+    /// The rows at `lsn` of the first `keys`. The length of `counts` in the result says for how many keys it answers.
     pub(super) async fn look_up(&mut self, table: usize, keys: &[RowKey], lsn: Lsn) -> Result<KeyRows, Fault> {
         let InputTable { view, later_keys, .. } = &mut self.tables[table];
         when_readable(&view.view, || view.rows(lsn, &keys[..keys.len().min(LOOKUP_KEYS_MAX)], later_keys)).await
     }
 
-    /// Makes a batch, and finds the rows that no target may get.
+    /// Makes a batch, and finds the rows that no target may get. If the input has no key of its own (`counts_rows`),
+    /// several rows may share a key, and the target gets their count.
     pub(super) fn check_rows(&self, table: usize, found: KeyRows, lsn: Lsn) -> Result<CheckedRows, Fault> {
         let mut refused = self.tables[table].view.unfit_rows(lsn, &found)?;
         let KeyRows { rows, counts } = found;
@@ -117,6 +115,11 @@ impl Upserts {
         Ok(CheckedRows { batch, refused })
     }
 
+    /// Looks up the keys of `step` in parts, and sends the rows that `pass` selects. The step has for each key the
+    /// number of rows that it has `gained`. That shows which rows are `is_new`, which promises the target that it lacks
+    /// their keys.
+    ///
+    /// `note_sent` keeps the scan of a running load from sending these keys again.
     async fn send_pass(&mut self, table: usize, mut step: ChangedKeys, pass: Pass) -> Result<(), Fault> {
         // Before the end of a load, the target can have rows of unknown origin.
         let mut knows_target = !self.unloaded.contains(&table) && !self.writer.connection.skips_load;
@@ -180,6 +183,7 @@ impl Upserts {
         self.writer.write(table, &batch, &chosen, refused).await
     }
 
+    /// Writes the rows that a load has found, except those that the target already has.
     async fn write_loaded(&mut self, table: usize, found: KeyRows, lsn: Lsn) -> Result<(), Fault> {
         if found.counts.is_empty() {
             return Ok(());

@@ -1,21 +1,21 @@
 //! Decides where a new connection continues, for a sink that appends the rows of a view that only grows.
 //!
-//! These rows are numbered, and are sent in batches that end at *marks*, which are LSNs. The log has the last batch,
-//! and the target has the number of the next row. Normally the sink continues at that row. After a restore of either
-//! system, that may be impossible.
+//! These rows are numbered, and are sent in batches that end at *marks*, which are LSNs. A *position* has a mark, the
+//! number of the next row as its only offset, and a `version` that increases with each commit. The target stores one
+//! with each commit (`found`), and the log learns it afterwards (`known`). The log also has the last batch, in
+//! `progress.batch`.
 //!
-//! Delivered rows are not kept. If the target and the log disagree, the sink therefore continues, and adds a notice to
-//! its refused rows, which says which rows the target can lack or have twice.
+//! For example, the log knows row 100 at mark 16, and a batch with the rows 100 to 149 that ends at mark 21. If the
+//! target is at row 120, it has committed a part of that batch, and the sink continues there. If it is at row 80, it
+//! has lost commits. If it is at row 200, the log was restored from a backup.
 //!
-//! A position has the LSN of a mark, the number of the next row as its only offset, and a `version` that increases with
-//! each commit. `known` is the position in the log, and `found` is that in the target. The *generation* is part of the
-//! id of each row. It changes when the log has lost entries, because the same numbers can then mean other rows.
+//! Delivered rows are not kept, so the sink cannot repair the last two cases. It continues, and reports which rows the
+//! target can lack or have twice. That notice is listed with the *parked* rows, which the target has refused. If the
+//! log has lost entries, the same numbers can mean other rows. The sink then begins a new *generation*, a number that
+//! is part of the id of each row.
 //!
 //! These are methods of [`TargetWriter`] (`writer.rs`), which passes the rows of one connection to the target. `commit`
-//! stores its `position` in the target, and `save` stores its `progress` in the log. `progress.batch` is the last
-//! batch, and `progress.is_behind` means that the target has a commit which the log does not know. `restored_ends` is
-//! set if a restore has lost entries. A *parked* row is one that the target has refused. A sink that `skips_load` wants
-//! only the rows after its creation.
+//! stores its `position` in the target, and `save` stores its `progress` in the log.
 
 use daybook_command::SinkChange;
 use daybook_connector_api::sink::{Origin, SinkPosition};
@@ -31,7 +31,10 @@ const REPEATED_ROWS: &str = "the log has lost the entries that describe the last
     have the rows after the last known batch twice";
 
 impl TargetWriter {
-    /// Continues at the row that the target needs next. The view must have reached the last mark.
+    /// Creates the writer of a new connection, at the row that the target needs next. The view must have reached the
+    /// last mark.
+    ///
+    /// The log has lost entries if a restore has set `restored_ends`, or if it `is_behind` a commit in the target.
     pub async fn resume_batches(connection: Connection, input: &GrowingView) -> Result<Self, Fault> {
         let stored = connection.log.stored();
         let mut writer = Self::new(connection, &stored, Input::Rows(input.whole_rows.clone()))?;
@@ -104,7 +107,8 @@ impl TargetWriter {
         self.parking.park(parked, &mut self.progress.last_parked_id)
     }
 
-    /// The LSN after which the target wants the rows.
+    /// The LSN after which the target of a new sink wants the rows. That is 0, unless the sink skips the rows from
+    /// before its creation. If the view cannot tell which rows it had at that LSN, the sink begins at a new mark.
     async fn first_mark(&mut self, input: &GrowingView) -> Result<Lsn, Fault> {
         if !self.connection.skips_load {
             return Ok(Lsn(0));
