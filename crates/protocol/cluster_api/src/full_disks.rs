@@ -1,22 +1,22 @@
-//! Decides whether a shard continues without a member whose disk is full. One small disk must not stop the cluster. But
-//! if all disks fill together, a majority must still be able to commit the deletion that frees them. A member is
-//! *dispensable* if a majority has space without it.
+//! Decides whether a shard continues without a member whose disk is full.
 //!
-//! The leader marks each member as dispensable or not. A full member that is dispensable falls behind. If a full member is
-//! needed, the leader refuses records, and that member uses its margin for the other entries.
+//! One small disk must not stop the cluster. But if all disks fill together, a majority must still be able to commit
+//! the deletion that frees them. So a member counts its disk as full while it still has some free space, its *margin*.
 //!
-//! The *margin* is the free space that a member spares when it counts its disk as full. The leader learns about disks
-//! from the *reports* of the members, and sends its marks back with them.
+//! Suppose that A, B and C vote, and that C is full. A and B are a majority, so C is *dispensable*: it falls behind,
+//! and writes continue. If B becomes full too, both are needed. The leader then refuses records, and they use their
+//! margins for the other entries, such as the deletion of a topic.
 //!
-//! This file also frees a member that cannot apply shard 0. Shard 0 has the *plan* that says which members should have
-//! a replica of each data shard, and a member that is stuck would never learn that it can delete one. So it reports its
-//! replicas, each with the *incarnation* that identifies that copy, and the leader answers with those that are
-//! obsolete.
+//! Each member sends the leader a [`Report`] about itself. The leader marks the dispensable ones with
+//! `judge_full_members`, and sends the reports back. Each member passes them to `follow_full_members`, which informs
+//! `control`, the code of the shard that accepts or refuses entries.
 //!
-//! `Local` (`local.rs`) is this member, with shard 0 in `main` and its `replicas` of *data shards*, which are further
-//! Raft groups for records. `LocalShard` is one of these shards. Its `control` passes the marks to the code that
-//! accepts or refuses entries. The `shard_map` is shard 0's list of data shards, with the plan and the last reported
-//! voters of each. A *standby* is a member in a second region that does not vote.
+//! This file also frees a member that cannot apply shard 0. Records can be in *data shards*, which are further Raft
+//! groups. The `shard_map` in shard 0 has the *plan* that says which members should have a replica of each, so a member
+//! that is stuck would never learn that it can delete one. It therefore reports its replicas, each with the
+//! *incarnation* that identifies that copy, and the leader answers with those that are obsolete.
+//!
+//! [`Local`] is this member with shard 0 in `main`, and [`LocalShard`] is one of its shards.
 
 use daybook_command::{MemberId, MemberStatus, Role};
 use daybook_membership::{ReplicaAction, replica_action};
@@ -28,7 +28,8 @@ use crate::peer::wire::Report;
 
 impl Local {
     /// The shard and the incarnation of each open replica. Empty unless this member may be unable to apply a new plan:
-    /// its disk is full, or it is a standby, which could wait for the batches of a lost data shard.
+    /// its disk is full, or it is a *standby*. That is a member in a second region, whose shard 0 could wait for the
+    /// batches of a lost data shard.
     pub(crate) fn replicas_to_judge(&self) -> Vec<(u32, u32)> {
         let is_standby = self.main.shard.own_role() == NodeRole::Standby;
         if !is_standby && !self.main.shard.status().borrow().is_disk_full {
@@ -41,7 +42,7 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Whether this member is full while all that can vote work. A larger state would then only use up its margin.
+    /// Whether the disk of this member is full, while all other voters are in sync and have space.
     pub(crate) fn is_only_full_member(&self) -> bool {
         let reports = self.shard.member_reports();
         let roles = self.shard.member_roles();
@@ -91,6 +92,7 @@ impl LocalShard {
     }
 }
 
+/// Marks each member as dispensable, unless the working voters are no majority without it, or a data shard needs it.
 /// `data_shards` has the voters of each data shard, if the reports are those of shard 0.
 fn mark_dispensable(reports: &mut [Report], voters: &[NodeId], data_shards: &[&[NodeId]], is_new_leader: bool) {
     let working = reports.iter().filter(|report| (report.in_sync || is_new_leader) && !report.is_disk_full);
