@@ -1,18 +1,18 @@
-//! Handles `daybook cluster promote`, with which the standbys take over after the primary region is lost. The member
-//! that gets the request asks all standbys of its region how much of the log they have, and chooses the one with the
-//! most.
+//! Handles `daybook cluster promote`, with which a second region takes over after the primary region is lost. Its
+//! members are *standbys*: they receive all replicated logs (*shards*), but do not vote.
 //!
-//! Nothing changes until the chosen member has written its plan to its member file. It then restarts to carry it out.
+//! The shards arrive separately, and refer to each other: shard 0 assigns the offsets of the batches that the *data
+//! shards* store. Suppose that standby 4 has shard 0 up to entry 900, but the batches only for the entries up to 880.
+//! It can then keep the history up to 880, which is its [`Prefix`]. If standby 5 has everything up to 890, it is
+//! chosen.
 //!
-//! A *standby* is a member in a second region that receives all shards, but does not vote. Its shards receive their
-//! logs separately, and refer to each other: shard 0 assigns the offsets of the batches in a data shard. A [`Prefix`]
-//! is the part of the history for which a standby has all of them.
+//! `promote` runs on the member that gets the command (`Local`, whose `main.shard` is shard 0):
 //!
-//! `Local` (`local.rs`) is this member, and `main.shard` reads the state of shard 0. A member has `listeners` once it
-//! serves clients. `follower` is set only on a server that follows the bucket of another cluster. A *serving member*
-//! only answers queries. A *switchover* moves the votes to another region while both run. `ask_standby`
-//! (`questions.rs`) asks one standby for its prefix, or tells it to begin. Without `primary_is_stopped`, the command
-//! only shows what a promotion would keep.
+//! 1. It checks that no member of the primary region answers, and that all standbys of its own region do.
+//! 2. It asks each standby for its prefix (`questions.rs`), and chooses the best. Unless the operator has confirmed
+//!    that the primary region is stopped, it only reports what a promotion would keep.
+//! 3. It asks the chosen standby to begin. That one writes a plan to its member file, and restarts to carry it out.
+//!    Nothing changes before this step.
 
 mod bucket_log;
 mod fence;
@@ -48,10 +48,12 @@ impl Local {
         // A restarted standby applies its log again up to `replays_to`. Until then it may authorize this request by
         // older users and roles than it once knew.
         let replays_to = self.main.shard.status().borrow().replays_to;
+        // A member has `listeners` once it serves clients.
         if self.main.shard.applied() < replays_to && self.info().listeners.is_none() {
             return Err(Retry("this member is still applying its log; try again when it is ready".to_owned()));
         }
 
+        // The server of `daybook restore --follow` reads the bucket of another cluster, and promotes itself.
         if let Some(follower) = self.follower.get() {
             return follower.promote(request.clone()).await.map_err(refused);
         }
@@ -65,7 +67,8 @@ impl Local {
         let region = roles.region(own);
         let nodes: Vec<_> = roles.full_members_of(region).filter(|node| !request.without.contains(&node.0)).collect();
 
-        // In the middle of a switchover, the votes are not in the primary region yet.
+        // `primary` gets the members of other regions that vote or should vote. These differ during a switchover, which
+        // moves the votes to another region while both run.
         let mut primary = self.all_voters();
         primary.extend(roles.nodes_with(NodeRole::Voter));
         primary.retain(|node| roles.region(*node) != region);
@@ -147,7 +150,9 @@ impl Local {
         }
     }
 
-    /// `members` is the number of running members in this region.
+    /// Reports the promotion that has made this region the primary one, and fails if there was none. It is done when
+    /// shard 0 has its voters, no replica is moving, and this member serves clients. `members` is the number of members
+    /// in this region, other than those of `--without`.
     fn last_promotion(&self, members: usize) -> Result<PromotionReport, ChangeError> {
         let shard = &self.main.shard;
         let roles = shard.member_roles();

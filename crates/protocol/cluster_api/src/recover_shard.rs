@@ -1,20 +1,14 @@
-//! Handles `daybook cluster recover-shard`. If a data shard has permanently lost two of its three replicas, it cannot
-//! elect a leader. This command makes it continue from the remaining replica with the longest log, which can lack the
-//! latest records.
+//! Handles `daybook cluster recover-shard`. A *data shard* is a Raft group that stores the records of some partitions.
+//! If it has permanently lost two of its three replicas, it cannot elect a leader. This command makes it continue from
+//! the remaining replica with the longest log, which can lack the latest records.
 //!
-//! Any member asks the remaining replicas what they lack, and records the choice in shard 0. The member of the chosen
-//! replica then changes its files.
+//! The main log, shard 0, assigns the offsets of these records, so it knows which should exist. Suppose that it has
+//! assigned the offsets 0 to 119 of a partition, and the replica on node 3 has the records up to 99. A recovery from
+//! node 3 then loses the offsets 100 to 119, and starts only if the operator accepts that.
 //!
-//! A *data shard* is a Raft group that stores the records of some partitions. Shard 0 assigns their offsets, so it
-//! knows which records should exist. Its *recovery plan* is what a replica must do to agree with shard 0 again, and
-//! yields the lost offsets. The *floor* of elections is the last entry of the data shard to which shard 0 refers. A
-//! *standby* has a replica that never votes.
-//!
-//! `Local` (`local.rs`) is this member, and `main.shard` reads and writes shard 0. Its `ShardInfo` about a data shard
-//! has the last `report` of that shard's leader, with the voters. `LocalShard` is one replica, and `repairs.index` is
-//! the key-value store with its last checkpoint. A log is *incomplete* if damage may have removed entries, which the
-//! *witness*, a small file beside the WAL, records. `ordered` is the next batch to which shard 0 would assign offsets.
-//! If that changes meanwhile, the command is refused, because the loss would differ.
+//! `recover_shard` runs on the member that gets the command (`Local`, whose `main.shard` is shard 0). It asks each
+//! remaining replica for the end of its log and for its loss, which `examine_replica` computes there. It then records
+//! the best replica in shard 0. The member of that replica changes its files afterwards, outside this file.
 
 use std::collections::BTreeSet;
 use std::io::{self, Error};
@@ -69,6 +63,8 @@ impl Local {
         let is_started = accept_loss || lost.is_empty();
         if is_started {
             let damaged = Vec::from_iter(BTreeSet::from_iter(lost.iter().map(|(id, _)| id.topic)));
+            // `ordered` is the next batch to which shard 0 would assign offsets. If that has changed since the replica
+            // answered, shard 0 refuses the command, because the loss would differ.
             let recover =
                 RecoverShard { shard, replica, term: Term(best.term), ordered: BatchNumber(best.ordered), damaged };
             main.propose(recover).await?.map_err(|refusal| Retry(refusal.to_string()))?;
@@ -110,10 +106,11 @@ impl Local {
         }
     }
 
-    /// The answer with the longest log. Refused if the replicas that answer can elect a leader.
+    /// Returns the answer of the replica with the longest log. Refused if the replicas that answer can elect a leader.
     ///
-    /// `Safety::running_majority` cannot decide that, because it does not know the logs. A majority that runs still
-    /// elects no leader if its logs are incomplete, or if they all end before the floor of elections.
+    /// A running majority is not enough for that. A replica does not count if damage may have removed entries from its
+    /// log (`is_log_incomplete`). And one of them must have the last entry to which shard 0 refers (`election_floor`).
+    /// A *standby* has a replica that never votes.
     async fn best_replica(&self, shard: ShardId, info: &ShardInfo) -> Result<RemainingReplica, ChangeError> {
         let answers = join_all(info.all_replicas().map(|id| self.ask_remaining(shard, id))).await;
         let mut answers: Vec<_> = answers.into_iter().flatten().collect();
@@ -164,7 +161,8 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Carries out `plan` on a copy of the state in memory.
+    /// Finds the offsets that this replica lacks. `plan` says what it must do to agree with shard 0 again, and is
+    /// carried out on a copy of its state: the last checkpoint (in `repairs.index`) with the later entries of the WAL.
     fn try_plan(&self, plan: &RecoveryPlan) -> io::Result<RemainingReplica> {
         let changed = || Error::other("it has changed meanwhile");
         let kv = self.repairs.index.upgrade().ok_or_else(changed)?;
@@ -191,6 +189,7 @@ impl LocalShard {
         });
 
         let disk = Arc::new(RealDisk::open(&self.snapshots.data_dir).map_err(Error::other)?);
+        // The *witness* is a small file beside the WAL, which records whether damage may have removed entries.
         let witness = Witness::open(disk, Storage::witness_path(&Storage::shard_dir(self.shard.id())));
         Ok(RemainingReplica {
             member: self.member.id.to_u64(),

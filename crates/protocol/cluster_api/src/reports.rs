@@ -1,17 +1,14 @@
-//! Exchanges the facts that only a member itself knows, such as a full disk or how far its files are compacted.
+//! Exchanges the facts that only a member itself knows, such as a full disk or how far its files are compacted. They
+//! are not written to the log, so an idle cluster writes nothing, and a new leader collects them again.
 //!
-//! Four times a second, each follower sends its *report* to the leader of the shard. The answer has the reports of all
-//! members, with the leader's view of who is in sync. The reports are not written to the log, so an idle cluster writes
-//! nothing, and a new leader collects them again.
+//! Four times a second, each follower sends its *report* to the leader of the shard (`exchange_reports`). Suppose that
+//! node 3 reports a full disk, and that it has applied entry 880. The leader (`receive_report`) adds whether node 3 is
+//! in sync, its lag in time, and whether the shard can do without it. It answers with the reports of all members. Each
+//! member then makes them visible to the rest of its node (`publish_reports`). If node 3 is needed, the leader refuses
+//! new records. Otherwise node 3 may refuse entries.
 //!
-//! A member's progress of compaction is reported, because the shard may forget an aborted transaction only when every
-//! member has removed its records. `follow_full_members` acts on the leader's decision whether the shard can do without
-//! a member whose disk is full.
-//!
-//! `LocalShard` (`local_shard.rs`) is one shard on this member. `shard` reads its state, and `set_member_reports` makes
-//! the reports visible to the rest of the node. `reports` has what this member has received as the leader. `LagHistory`
-//! remembers when the leader applied which entry, and so converts a member's LSN into its lag in time.
-//! `judge_full_members` (`full_disks.rs`) adds the leader's decisions to the reports.
+//! The progress of compaction is reported, because the shard may forget an aborted transaction only when every member
+//! has removed its records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +37,7 @@ const NEW_LEADER_TIME: Duration = Duration::from_secs(1);
 pub struct ReceivedReports {
     term: Term,
     began: Option<Instant>,
+    /// When the leader has applied which entry. It converts the LSN of a member into its lag in time.
     history: LagHistory,
     by_node: BTreeMap<u32, Report>,
 }
@@ -72,6 +70,7 @@ impl LocalShard {
         }
     }
 
+    /// Reports to the present leader, which can be this member. Returns if the connection fails or no leader is known.
     async fn report_to_leader(&self, of_node: NodeReport<'_>) -> Result<(), PeerError> {
         let interval = self.interval(REPORT_INTERVAL);
         while self.shard.leader() == Some(self.member.id) {
@@ -95,6 +94,7 @@ impl LocalShard {
         }
     }
 
+    /// On the leader, answers the reports of one follower, and marks it as disconnected when the connection ends.
     pub(crate) async fn answer_reports(&self, mut stream: MemberStream<Reports, Report>) -> Result<(), PeerError> {
         let mut sender = None;
         let answered = self.answer_each_report(&mut stream, &mut sender).await;
@@ -129,7 +129,8 @@ impl LocalShard {
         self.receive_report(None);
     }
 
-    /// Returns the reports of all members, or `None` if this member does not lead.
+    /// On the leader, stores `report`, and completes and publishes the reports of all members. Returns them, or `None`
+    /// if this member does not lead.
     fn receive_report(&self, report: Option<Report>) -> Option<Vec<Report>> {
         let mut received = self.reports.lock();
         let term = self.shard.leads()?.term;
@@ -163,6 +164,8 @@ impl LocalShard {
         Some(reports)
     }
 
+    /// Acts on what `reports` say about full disks (`full_disks.rs`), and stores them for the rest of the node.
+    /// `stored_offsets` says how far the views of each member have stored their input, which retention needs.
     fn publish_reports(&self, reports: &[Report]) {
         self.follow_full_members(reports);
         *self.stored_offsets.lock() =
@@ -174,13 +177,13 @@ impl LocalShard {
         let status = self.shard.status().borrow().clone();
         // Report compaction only if the log is purged, so that a new member must begin with a snapshot. If it replayed
         // the whole log, it would forget aborted transactions before it had removed their records.
-        let is_final =
+        let may_report_compaction =
             status.is_log_purged && status.caught_up && status.snapshot_needed.is_none() && !self.is_damaged();
         Report {
             node: self.member.id.node.0,
             is_disk_full: status.is_disk_full,
             applied_lsn: Some(self.shard.applied().0),
-            compacted: if is_final { self.compacted() } else { Vec::new() },
+            compacted: if may_report_compaction { self.compacted() } else { Vec::new() },
             ..of_node()
         }
     }

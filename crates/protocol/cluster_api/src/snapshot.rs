@@ -1,17 +1,18 @@
-//! Sends a checkpoint to a member whose next entry is no longer in the log, and pulls one from the leader. A member whose
-//! state is damaged pulls one from any other member.
+//! Copies the state of a replicated log (a *shard*) to a member that cannot catch up from the log, or whose state is
+//! damaged. What is copied is a *checkpoint*, the state on disk as of one entry, and the copy is a *snapshot*.
 //!
-//! A pull only fills the incoming directory. The running shard is never switched to it: the next start installs it.
-//! If the snapshot fits only in place of the old files, the shard is closed first.
+//! Suppose that node 3 was down and needs entry 500, but the leader's log now begins at 9,000:
 //!
-//! The sender *pins* a checkpoint, which keeps it readable during the transfer. The *index store* is the part of it
-//! with all state other than records. The `tier` is the bucket, whose segments need not be copied.
+//! 1. On node 3, `pull_when_needed` sees `snapshot_needed` in the shard's status, and connects to the leader. A damaged
+//!    member asks any other member instead.
+//! 2. There, `send_snapshot` writes a checkpoint, say at 9,400, and *pins* it, which keeps it readable. It answers the
+//!    requests for its files and for its *index store*, which has all state other than records.
+//! 3. Node 3 writes these to an incoming directory, except for segments that are in the bucket (`tier`). The running
+//!    shard is never switched to that directory: its next start installs it, and continues with entry 9,401.
 //!
-//! A *checkpoint* is a shard's state on disk as of one entry, and a *snapshot* is a copy of it for another member.
-//! `LocalShard` (`local_shard.rs`) is one shard on this member. In its status, `snapshot_needed` means that the leader
-//! no longer has its next entry, and `is_waiting_for_space` that it has refused entries because its disk is full.
-//! `repairs.needs_snapshot` is set after damage that nothing else can repair. `control.hold_log` keeps the log from
-//! being purged until the result is dropped. A *member port* is the address at which a member serves the others.
+//! If the snapshot fits on the disk only in place of the old files, step 3 leaves a note in the incoming directory. The
+//! shard is then closed, and `pull_in_place` repeats the pull. If it does not fit at all, that is a *shortage*, and the
+//! attempts are repeated with growing pauses.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -226,7 +227,11 @@ impl LocalShard {
         self.repairs.log_hold.lock().is_some()
     }
 
-    /// A member whose disk is full cannot reach the entries that would free space. It looks for a smaller state instead.
+    /// Pulls once from the leader, if that no longer has this member's next entry.
+    ///
+    /// Otherwise this member is refusing entries because its disk is full (`is_waiting_for_space`), and so cannot reach
+    /// those that would free space, such as the deletion of a topic. It then asks for a later snapshot, and takes it
+    /// only if that frees space.
     async fn pull_from_leader(&self) -> Pulled {
         let needed = self.shard.status().borrow().snapshot_needed.clone();
         if let Some(needed) = needed {
@@ -250,7 +255,8 @@ impl LocalShard {
         self.snapshots.attempt(&from, self.shard.applied().next(), Mode::Shrink, self.network.credentials()).await
     }
 
-    /// The leader is asked last, because it has the most work.
+    /// Asks each other member once for a snapshot to replace the damaged state. The leader is asked last, because it
+    /// has the most work.
     async fn pull_for_repair(&self) -> Pulled {
         let mut addresses = self.peer_addresses();
         let leader = self.leader_address();
@@ -371,7 +377,8 @@ fn free_bytes(dir: &Path) -> u64 {
     RealDisk::open(dir).and_then(|disk| disk.bytes_free()).unwrap_or(u64::MAX)
 }
 
-/// Fills the incoming directory from the member port at `address`.
+/// Fills the incoming directory from the member at `address`. The files are written on a blocking thread, which passes
+/// each of its requests through a channel to this task.
 async fn pull(
     credentials: &Credentials,
     address: &str,

@@ -1,20 +1,18 @@
-//! Keeps a member from taking writes after a standby was promoted without it. In a *promotion*, a second region takes
-//! over from one that has failed. If the failed region returned and simply continued, the cluster would have two
-//! leaders with different histories.
+//! Keeps a member from taking writes after another region has taken over without it.
 //!
-//! A running member learns it in its first handshake with the new timeline. That is too late for a region that starts
-//! again as a whole, because it could elect a leader first. A voter therefore asks before it opens its log.
+//! Suppose that the nodes 1 to 3 lose power, and the operator promotes their *standbys*, the nodes 4 to 6 in a second
+//! region. That *promotion* begins a new branch of the history, a *timeline*. If the nodes 1 to 3 returned and elected
+//! a leader, the cluster would have two histories. So they are *fenced*: they must stop, and follow the new timeline.
 //!
-//! A *timeline* is one branch of the history, and each promotion begins a new one. A member of an earlier timeline is
-//! *fenced*. `Remembered` is the content of the member's own file, with the addresses of the other members. The
-//! *baseline* describes the state at the promotion, so that a fenced member can find the writes that only it has.
+//! A member finds that out in one of two ways:
 //!
-//! A *standby* is a member of the second region, and does not vote. A *switchover* moves the votes there while both
-//! regions run. `Remembered::standbys` has the members that could be promoted without this one, and `timeline_change`
-//! the step that this member has reached on its way to a new timeline. `Credentials::promotions` has the ids of the
-//! promotions that it knows, and `fenced_by` gets the address of a member with a later one. `Local` (`local.rs`) is the
-//! running member, with shard 0 in `main` and the member's file in `file`. An *erasure* removes personal data, so it
-//! must be repeated on the new timeline.
+//! - At its start, before it opens its log, [`find_later_timeline`] asks the others for the ids of the promotions that
+//!   they know. Node 1 finds a later id on node 4, and returns that node as a [`Later`]. If neither a standby nor a
+//!   running voter answers, it waits. The addresses come from its own file (`Remembered`), which `note_standbys` fills
+//!   while it runs.
+//! - While it runs, a handshake with a member of a later timeline puts that member's address into
+//!   `credentials.fenced_by`. `until_timeline_changes` then records that in the file, and returns so that the member
+//!   restarts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +73,8 @@ pub async fn find_later_timeline(port: PeerPort, credentials: &Credentials, reme
     tokio::join!(ask, answer).0
 }
 
-/// The error is the reason to wait.
+/// Asks all known addresses once. Returns a running member of a later timeline, or `None` if this member may start. The
+/// error is the reason to wait.
 async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<Option<Later>, &'static str> {
     let fenced_by = match &remembered.timeline_change {
         Some(TimelineChange::Fenced { address, .. } | TimelineChange::Replacing { address, .. }) => {
@@ -84,7 +83,7 @@ async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<O
         _ => credentials.fenced_by.borrow().clone(),
     };
     let mut is_fenced = fenced_by.is_some();
-    let mut is_confirmed = remembered.standbys.is_empty();
+    let mut is_promotion_ruled_out = remembered.standbys.is_empty();
 
     let known = [&remembered.peers[..], &remembered.standbys[..], &remembered.joined_at[..]].concat();
     let addresses: BTreeSet<String> = known.into_iter().chain(fenced_by).collect();
@@ -102,12 +101,13 @@ async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<O
         // A standby that answers without a later promotion shows that there was none. So does a running voter, because
         // it has passed this check itself.
         is_fenced |= is_later;
-        is_confirmed |= remembered.standbys.contains(&address) || (is_running && remembered.voters.contains(&address));
+        is_promotion_ruled_out |=
+            remembered.standbys.contains(&address) || (is_running && remembered.voters.contains(&address));
     }
 
     if is_fenced {
         Err("a standby was promoted, and no member of the new timeline answers; if they have moved, set cluster.join")
-    } else if is_confirmed {
+    } else if is_promotion_ruled_out {
         Ok(None)
     } else {
         Err(
@@ -117,12 +117,14 @@ async fn ask_all(credentials: &Credentials, remembered: &Remembered) -> Result<O
 }
 
 impl Later {
-    /// What the cluster had when it was promoted. `None` if that is no longer stored.
+    /// A description of the state at the promotion `id`, from which the fenced member finds the writes that only it
+    /// has. `None` if that is no longer stored.
     pub async fn baseline(&self, id: PromotionId) -> Result<Option<Bytes>, ChangeError> {
         Ok(Some(self.ask(Question::Baseline(id)).await?).filter(|baseline| !baseline.is_empty()))
     }
 
-    /// Has the later timeline apply an erasure, unless it has it.
+    /// Asks the later timeline to repeat an erasure of personal data that the promotion may have lost. Does nothing if
+    /// it has that erasure.
     pub async fn erase(&self, erasure: LostErasure) -> Result<(), ChangeError> {
         self.ask(Question::Erase(erasure)).await.map(drop)
     }

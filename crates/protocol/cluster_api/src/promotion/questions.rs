@@ -1,18 +1,19 @@
-//! The requests between members about a *promotion*, in which a standby takes over after the primary region is lost.
+//! The requests between members about a *promotion*, in which a member of a second region (a *standby*) takes over
+//! after the primary region is lost. This file has both the asking and the answering side.
 //!
-//! Before it, the standbys are asked how much of the log they have, and one gets the request to begin. Afterwards, a returning
-//! member of the old region asks what the promotion has kept, so that it can save its lost writes, and delivers the
-//! erasures that were lost. The tags are part of the protocol between members.
+//! Suppose that the nodes 1 to 3 are lost, and the operator sends `daybook cluster promote` to standby 4:
 //!
-//! A [`Prefix`] describes the part of the history that a standby can keep: the last entry of shard 0 for which its data
-//! shards have all batches. Its `gaps` are the data shards that do not fit that entry. The *baseline* describes the
-//! state at the promotion. A *timeline* is the branch of history that a promotion begins.
+//! 1. Node 4 asks each standby for its [`Prefix`]: the last entry of the main log (shard 0) for which it also has all
+//!    batches of records. These are in further logs, the *data shards*. Node 5 has shard 0 up to 900, but the batches
+//!    only up to 890, so it answers 890. The prefix can include later entries that the lost region has uploaded to the
+//!    bucket (`BucketLog`).
+//! 2. If that is the best answer, node 5 gets `Promote`. It writes a plan to its member file, after which it restarts
+//!    and begins a new branch of the history, a *timeline*.
+//! 3. When node 1 returns, it asks for the *baseline*, a description of the state at the promotion, to save the writes
+//!    that only it has. With `Erase`, it delivers each erasure of personal data that was lost with them.
 //!
-//! A *standby* is a member in a second region that receives all shards, but does not vote. A *data shard* is a further
-//! Raft group that stores batches of records, whose offsets shard 0 decides. `Local` (`local.rs`) is this member, with
-//! shard 0 in `main`, its data shards in `replicas`, and its own `file` of facts outside the log. `LocalShard` is one
-//! shard, and `repairs.index` is the key-value store with its last checkpoint. A `BucketLog` has later entries that the
-//! lost region has uploaded to the bucket. An *erasure* removes personal data.
+//! `Local` (`local.rs`) is this member, with shard 0 in `main` and the data shards in `replicas`. The tags of
+//! `Question` are part of the protocol between members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
@@ -87,6 +88,7 @@ impl Local {
         Reader::new(answer).get().map_err(retry)
     }
 
+    /// The key-value store with the last checkpoint of shard 0.
     pub(super) fn main_index(&self) -> Result<Arc<Store>, ChangeError> {
         self.main.repairs.index.upgrade().ok_or_else(|| retry("the member is stopping"))
     }
@@ -119,6 +121,8 @@ impl Local {
         Ok(())
     }
 
+    /// Writes the plan to promote this member at its present prefix, which it returns. `peers` are the other standbys.
+    /// A data shard that does not fit the prefix is a *gap*, which is refused without `accept_gaps`.
     async fn plan_promotion(
         &self,
         peers: Vec<NodeId>,
@@ -175,7 +179,9 @@ impl Local {
 }
 
 impl LocalShard {
-    /// Replays the log of shard 0 on a copy of its state. Its last entries are not known to be committed.
+    /// Computes the prefix on shard 0. It loads a copy of the last checkpoint, and applies the entries of the WAL and
+    /// of the bucket (`later`) to it, comparing them with the ends of the data shards (`replicas`). The running state
+    /// is not enough, because it lacks the last entries, which are not known to be committed.
     fn find_prefix(&self, replicas: &[Arc<Self>], later: &BucketLog) -> io::Result<Prefix> {
         let changed = || Error::other("it has changed meanwhile");
         let kv = self.repairs.index.upgrade().ok_or_else(changed)?;
