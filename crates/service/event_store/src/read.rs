@@ -1,19 +1,14 @@
-//! Reads `$all`, the sequence of all events in the order of their positions, and lists streams. The types that all
-//! reads of events return are here too.
+//! Reads `$all`, the sequence of all events, and lists streams. The types that all reads of events return are here too.
+//! `read_stream.rs` reads single streams.
 //!
-//! A read returns one page. It takes candidates from the stream index, loads their records, and omits the events that
-//! fail the filter or that the caller may not read. It scans only a limited number, so a page can be empty without
-//! being the last. `read_stream.rs` reads single streams.
+//! Events are records in many partitions. Each has a *position*, its number among all events, and a *version*, its
+//! number in its stream. The *stream index* (`shard.streams()`) gives the partition and the offset for each position.
 //!
-//! The *position* of an event is its number among all events, and its *version* is its number in its stream. The
-//! *category* of the stream `order-17` is `order`. An event is *hidden* if its stream was deleted or truncated, but its
-//! record still exists.
-//!
-//! These are methods of `EventStore` (`store.rs`). `shard.streams()` is the stream index, which gives the partition and
-//! the offset of each position (`Located`), and has the positions from `memory_from` on in memory. `read_records`
-//! (`read_attempt.rs`) chooses a thread by the `DiskUse`, and passes a `ReadAttempt`, whose `pick` loads a record. A
-//! *shared* topic has the streams of many categories. A *metadata stream* has the settings of the stream that
-//! `described` returns, and is not listed.
+//! Suppose that a client asks for 20 events of the *category* `order` (the streams `order-17`, `order-18` and so on)
+//! from position 5,000. `read_all` takes candidates from the index in blocks, and loads their records. It omits those
+//! that fail the filter or that the caller may not read. For a category, it also omits *hidden* events, whose stream
+//! was deleted or truncated although their records still exist. It scans only a limited number, so the page can be
+//! empty without being the last. Its `next` says where to continue.
 
 use daybook_auth::{Denied, Operation};
 use daybook_handle::{Located, Order, PickedRecord, report_invalid};
@@ -143,6 +138,8 @@ impl EventStore {
         look_max: usize,
     ) -> Result<Page, ReadError> {
         self.authorize(Operation::Read, filter.scope())?;
+        // The index has the positions from `memory_from` on in memory. `read_records` chooses a thread by the expected
+        // use of the disk.
         let is_hot = match (from, direction) {
             (AllFrom::Position(position), Direction::Forwards) => position >= self.shard.streams().memory_from(),
             (from, direction) => from == AllFrom::End && direction == Direction::Forwards,
@@ -206,6 +203,7 @@ impl EventStore {
         }
     }
 
+    /// Fills a page on the calling thread. `attempt` loads the records, within the budget of this thread.
     fn read_all_now(
         &self,
         attempt: &mut ReadAttempt<'_>,
@@ -345,6 +343,7 @@ impl EventStore {
         let wanted = category.map(|category| self.topics_of_category(category));
         let mut found = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.settings.streams) {
+            // A *shared* topic has streams of many categories, so the rights are checked for each of its streams.
             let is_hidden = !is_shared_topic(topic.name.as_str()) && !self.may_list(topic.name.as_str(), None);
             if is_hidden || wanted.as_ref().is_some_and(|wanted| !wanted.contains(&topic.id)) {
                 continue;
@@ -359,6 +358,7 @@ impl EventStore {
                     let Some(name) = std::str::from_utf8(name).ok().and_then(|name| StreamName::new(name).ok()) else {
                         continue;
                     };
+                    // A stream that has the metadata of another one (`described`) is not listed.
                     let is_wanted = name.described().is_none()
                         && category.is_none_or(|category| name.is_in(category) && !self.is_misplaced(&name, topic.id));
                     if is_wanted && stream.next > StreamVersion(0) && self.may_list(topic.name.as_str(), Some(&name)) {

@@ -1,21 +1,19 @@
 //! Reads one page of the events of a stream, forwards or backwards, for all protocols and the library.
 //!
-//! 1. The stream index says which versions are readable. A deletion, the limits in the stream's metadata, or the
-//!    retention of its topic can have hidden or removed the earlier ones.
-//! 2. Events are taken from the cache, up to the first one that it lacks.
-//! 3. For the rest, the index gives the partition and the offset, and the records are loaded and added to the cache.
+//! The events of a stream are scattered among those of others in a partition. The *stream index* (`shard.streams()`)
+//! has the state of each stream, and the partition and the offset (the *location*) of each of its events. Suppose that
+//! a client reads `order-17` from the start:
 //!
-//! A read stays on the caller's thread for as long as memory has what it needs.
+//! 1. The index says that the versions 3 to 9 are readable. A deletion, the limits in the stream's metadata, or the
+//!    retention of its topic have hidden or removed the earlier ones.
+//! 2. Events are taken from the cache up to the first one that it lacks, say 3 to 5 (`begin_page`).
+//! 3. For 6 to 9, the index gives the locations, and the records are loaded and added to the cache (`PageRead::load`).
+//!    `read_records` (`read_attempt.rs`) chooses the thread for that.
 //!
-//! The index keeps its recent changes in memory, and the rest on disk in the *index store*. `InMemory::Changed` has the
-//! present state of a stream, with the locations of its versions from `from` on. For an `Unchanged` stream, the state
-//! must come from the cache or the disk. A `ReadAttempt` loads records within the budget of one thread.
-//!
-//! These are methods of `EventStore` (`store.rs`). `shard.streams()` is the index, and its `Stream` is the state of one
-//! stream: `first()` is the first version that is not hidden, and `next` the one after the last. The `cache` has
-//! recently read streams and events. A cached stream is valid while the `epoch` of the index store is the same. A
-//! cached event is checked against `Removals`, which says what retention and rewrites had removed from its partition.
-//! `$streams` (`is_stream_of_streams`) is a computed stream that lists all others.
+//! A read stays on the caller's thread for as long as memory has what it needs. The index keeps only its recent changes
+//! in memory, and the rest on disk in the *index store*. If 8 and 9 were just appended, it returns `InMemory::Changed`,
+//! with the present state and the locations from version 8 on. For an `Unchanged` stream, the state comes from the
+//! index store, or from the cache if that got it in the same `epoch` of the store.
 
 use std::ops::Range;
 
@@ -56,6 +54,7 @@ struct PageRead {
     left: Range<u64>,
     /// Events from before this time have exceeded the maximum age of the stream, and are omitted.
     oldest: Option<TimestampMs>,
+    /// What retention and rewrites have removed from the partition. Cached events are checked against it.
     removals: Removals,
     events: Vec<Recorded>,
     bytes: usize,
@@ -75,6 +74,7 @@ impl EventStore {
         // A loop of reads that never wait must still let other tasks run.
         tokio::task::coop::consume_budget().await;
         self.authorize(Operation::Read, EventScope::Stream(stream))?;
+        // `$streams` is not stored, but computed as a list of all other streams.
         if is_stream_of_streams(stream) {
             let name = stream.clone();
             let read = move |store: &Self, attempt: &mut ReadAttempt<'_>| {

@@ -1,24 +1,21 @@
 //! A *scavenge* removes deleted events from the disk.
 //!
-//! Deleting or truncating a stream only hides its events, because they share segment files with other streams. An
-//! operator starts a scavenge to free that space. One run at a time works on its own thread, at a limited rate:
+//! Deleting the stream `order-17` only hides its events, because they share segment files with `order-18` and others.
+//! An operator starts a scavenge to free that space (`request_scavenge`). One *run* at a time works on its own thread,
+//! at a limited rate:
 //!
-//! 1. It writes a checkpoint, so that all events are in segments.
+//! 1. It writes a checkpoint, which moves the events that are only in memory and in the WAL to segments.
 //! 2. It rewrites the segments without the hidden events, one at a time ([`daybook_segment::PartitionFiles::rewrite`]).
-//!    [`filter`] selects the records to keep. Completed rewrites survive an interruption.
-//! 3. It replaces the files of the WAL and of the index store, which can have copies.
+//!    [`filter`] selects the records to keep. A further checkpoint installs the new files, for which `Takeover` waits.
+//!    Completed rewrites survive an interruption.
+//! 3. It replaces the files of the WAL and of the key-value store with the stream index, which can have copies.
+//!
+//! A hidden event stays while a reader *holds* it: a sink or a view has not read it yet, or a view must read it again
+//! to remove (*retract*) its effect from the result. The `RemovalGuard` knows these readers. The report of the run then
+//! says that data remains.
 //!
 //! Offsets, versions and positions never change. The log has already determined which events are hidden, so each member
 //! decides from its own stream index, and rewrites only its own files. [`members`] starts the runs of the others.
-//!
-//! The *index store* is the key-value store with the stream index. A sink or a view *holds* the events that it has not
-//! read, and the `RemovalGuard` knows these readers. `Takeover` waits for the checkpoint that installs rewritten
-//! segments in place of the old ones.
-//!
-//! `EventStore` is defined in `store.rs`, and its `shard` reads the applied state. A *checkpoint* writes the state and
-//! the records from memory to their files. `storage` lets a run request one, and replace the WAL and the index store. A
-//! view *retracts* an event when it removes the event's effect from its result. It must read the event for that, so a
-//! hidden event stays until then. `Pace` limits the rate, and `stop.look` and `stop.sleep` fail if the run must stop.
 
 mod erasure;
 mod filter;
@@ -113,6 +110,8 @@ pub enum StartScavengeError {
 pub(crate) struct Scavenger {
     report: watch::Sender<Option<ScavengeReport>>,
     stop: Stop,
+    /// The LSNs of the last request for which a run has `ended` in any way, and of the last one whose run has left
+    /// nothing to remove (`finished`).
     done: watch::Sender<Scavenged>,
     storage: OnceLock<Box<dyn LocalStorage>>,
     pub guard: RemovalGuard,
@@ -182,6 +181,8 @@ impl EventStore {
     /// Starts a run on its own thread. With `is_origin`, the run also writes the request for the other members, and
     /// waits for them.
     fn start_run(&self, is_origin: bool) -> Result<ScavengeReport, StartScavengeError> {
+        // A `fenced` handle proposes only in the given term, so the run of a single node ends with that term. A server
+        // that follows the bucket of another cluster only carries out the requests in that log.
         let shard = match self.shard.leads() {
             // The proposals of a run are valid under any leader.
             _ if self.shard.leader().is_some() && self.shard.is_replicated() => self.shard.clone(),
@@ -211,6 +212,7 @@ impl EventStore {
                 false
             }
             _ => {
+                // Clear a request to stop the previous run.
                 self.scavenger.stop.take_back();
                 *report = Some(new.clone());
                 true
@@ -348,6 +350,8 @@ impl Run {
         });
     }
 
+    /// Takes the three steps of a run, and reports where deleted data remains. `stop.sleep` and `stop.look` fail if the
+    /// run must stop.
     fn erase(&mut self) -> Result<(), ScavengeError> {
         if self.is_origin {
             self.request_of_members()?;
@@ -357,7 +361,7 @@ impl Run {
         storage.map_or(Ok(()), |storage| storage.checkpoint(&self.runtime)).map_err(ScavengeError::Files)?;
         // A topic whose stream index is still being built is skipped, so the run then does not count as complete.
         let is_indexing = *self.store.shard.streams().building().borrow();
-        self.every_topic()?;
+        self.rewrite_all_topics()?;
         self.takeover.wait()?;
         scavenger.stop.sleep(Duration::ZERO)?;
         storage.map_or(Ok(()), |storage| storage.erase_log(&self.runtime)).map_err(ScavengeError::Files)?;
@@ -379,7 +383,9 @@ impl Run {
         Ok(())
     }
 
-    fn every_topic(&mut self) -> Result<(), ScavengeError> {
+    /// Step 2: rewrites the partitions of all event topics. `partition_up_to_limit` (`scavenge/overdue_holds.rs`) calls
+    /// `partition`, and does so again if a reader has held events for too long.
+    fn rewrite_all_topics(&mut self) -> Result<(), ScavengeError> {
         let catalog = self.store.shard.catalog();
         let topics: Vec<Arc<Topic>> = catalog.topics().filter(|topic| self.is_ready(topic.id)).cloned().collect();
         let partitions: usize = topics.iter().map(|topic| topic.partition_ids().count()).sum();
@@ -420,7 +426,9 @@ impl Run {
             self.takeover.wait()?;
         }
         for segment in files.segments() {
-            let Some(rewritten) = self.segment(&files, segment.base_offset, index_interval_bytes)? else { continue };
+            let Some(rewritten) = self.rewrite_segment(&files, segment.base_offset, index_interval_bytes)? else {
+                continue;
+            };
             let freed = rewritten.bytes_before.saturating_sub(rewritten.bytes_after);
             self.report(|report| {
                 report.segments += 1;
@@ -444,7 +452,7 @@ impl Run {
     }
 
     /// Returns `None` if the segment no longer exists or is left for the next run.
-    fn segment(
+    fn rewrite_segment(
         &mut self,
         files: &PartitionFiles,
         base: Offset,
