@@ -1,19 +1,17 @@
-//! Decides whether a member has the disk space for a further replica of a data shard, so that a move never fills a
-//! disk.
+//! Decides whether a member has the disk space for a further replica of a *data shard*, a Raft group with the records
+//! of some partitions. So a move never fills a disk.
 //!
-//! The free space must cover the replica, what is still to arrive of other replicas, and some headroom. A move that
-//! only improves the balance needs more headroom than a repair. This file also refuses the removal of a member whose
-//! replicas fit nowhere, and explains to the operator why a member gets no replica.
+//! Suppose that node 4 should get a replica of 10 GiB. Other replicas of 30 GiB are planned for it, of which 5 GiB have
+//! not arrived yet. It then needs 10 + 5 GiB of free space, 48 MiB of reserve, and headroom for all 40 GiB to grow: a
+//! tenth for a repair or a removal, and a quarter for a move that only improves the balance.
 //!
-//! A *data shard* is a Raft group with the records of some partitions. The `Layout` has the members (`hosts`) and these
-//! shards. `wanted` are the members that the plan of a shard names, and `voters` those that already have it. A *spare*
-//! is a member that could get it. A *draining* member is being removed, and one is *paused* after a move to it was
-//! stopped.
+//! The planner asks this with `takes`. It works on a `Layout` (`shard_placement.rs`), a copy of the members (`hosts`)
+//! and of the shards. Each shard has the members that should have it (`wanted`), and those that already do (`voters`).
+//! A host `works` if it is in sync with the main log and has served clients, and `is_draining` while it is being
+//! removed.
 //!
-//! `Layout` is defined in `shard_placement.rs`, and is only a copy for planning. A host `works` if it is in sync with
-//! the main log and has served clients. The `changeable` shards have a working majority. `replaced` returns the members
-//! of a shard with one of them exchanged for the best spare, and `assume` enters such a list into the copy, so that
-//! later checks count its space.
+//! This file also refuses the removal of a member whose replicas fit nowhere, and explains to the operator why a member
+//! gets no replica.
 
 use daybook_command::REPLICAS;
 use daybook_types::NodeId;
@@ -42,8 +40,13 @@ pub(super) enum Purpose {
 enum Obstacle {
     NotMeasured,
     DiskFull,
+    /// A move to it was stopped recently.
     Paused,
-    NoRoom { bytes: u64, needed: u64, free: u64 },
+    NoRoom {
+        bytes: u64,
+        needed: u64,
+        free: u64,
+    },
 }
 
 impl Layout {
@@ -64,6 +67,8 @@ impl Layout {
                 if !shard.wanted.contains(&leaving) {
                     continue;
                 }
+                // `replaced` exchanges `leaving` for the best other member. `assume` enters that in the copy, so that
+                // the next shards see the space as taken.
                 match after.replaced(&shard, leaving, Purpose::Removal) {
                     Some(nodes) => after.assume(shard.id, &nodes),
                     None if leaving == node => after.refuse_without_room(node, &shard)?,
@@ -79,6 +84,7 @@ impl Layout {
         self.hosts.get(&node).filter(|host| host.works && !host.is_draining)?;
 
         let mut obstacles = Vec::new();
+        // The `changeable` shards are those with a working majority.
         for shard in self.changeable().filter(|shard| !shard.wanted.contains(&node)) {
             if let Some(purpose) = self.purpose_of_move(shard, node) {
                 obstacles.push((shard, self.obstacle(node, shard, purpose)?));
@@ -109,8 +115,8 @@ impl Layout {
     }
 
     fn refuse_without_room(&self, node: NodeId, shard: &PlacedShard) -> Result<(), ChangeError> {
-        // Without another member, the shard shrinks.
-        // A spare that is down may have room when it returns. Neither case is a reason to refuse.
+        // A *spare* is a member that could get the replica. Without one, the shard shrinks. One that is down may have
+        // room when it returns. Neither case is a reason to refuse.
         if self.spares(shard).next().is_none() || self.spares(shard).any(|spare| !self.works(spare)) {
             return Ok(());
         }
