@@ -1,17 +1,17 @@
-//! Handles ShareFetch: finds records that no member of the share group holds, and *acquires* them, which locks them for
-//! the requesting member. If there are none, the request waits until records are appended or released.
+//! Handles ShareFetch. The members of a share group read a partition as a queue, so each record goes to one of them at
+//! a time. A fetch finds records that no member holds, and *acquires* them, which locks them for its sender.
 //!
-//! Available batches are read first, without a lock. Their records are then acquired, unless another member acquired
-//! them meanwhile. Batches without an acquired record are dropped.
+//! For each group and partition, a `SharePartition` (called `target` here) has the *window*: the unfinished records
+//! with their locks. Suppose that it covers the offsets 10 to 19, and that all are locked except for 12 and 13:
 //!
-//! The *window* of a partition has its unfinished records with their locks. A *span* is a range of available offsets in
-//! it, or the open range after its end. To *archive* a record is to finish it without a delivery. The *holder* is the
-//! shard that stores the records, and these are *hot* if they are in memory.
+//! 1. The window returns its available ranges (*spans*): 12 to 13, and the open range from 20 on.
+//! 2. `read_available` reads the batches with these offsets, without locking any record.
+//! 3. `acquire` locks their records, unless another member has acquired them meanwhile. Batches without an acquired
+//!    record are dropped. Records of aborted transactions are *archived* instead if the group reads only committed
+//!    ones, which finishes them without a delivery.
 //!
-//! `ShareDelivery` (in `share_group/driver.rs`) delivers the records of all share groups on this node, and `Inner` is
-//! its shared state. Its `shard` is the main log, its `timer` expires locks, and `released` wakes the fetches of a
-//! group when records become available again. A `SharePartition`, called `target` here, owns the window of one group in
-//! one partition. `with` and `change` lock that window, and `store_later` writes it to the log in the background.
+//! If there is too little to return, `fetch` waits until records are appended or released, and repeats these steps.
+//! `Inner` (in `share_group/driver.rs`) is the state of the delivery for all share groups on this node.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl ShareDelivery {
         let mut failed = Vec::new();
         let mut targets = Vec::new();
         for partition in &ask.partitions {
-            match inner.ready(&ask.group, *partition).await {
+            match inner.load_window(&ask.group, *partition).await {
                 Ok(target) => targets.push(target),
                 Err(error) => failed.push(Fetched::failed(*partition, error)),
             }
@@ -105,7 +105,7 @@ impl ShareDelivery {
             released.borrow_and_update();
             let mut watch = inner.shard.watch_holders(&existing);
             let is_last = has_moved || Instant::now() >= deadline;
-            let (fetched, has_archived) = inner.look_and_acquire(ask, &targets, is_last).await;
+            let (fetched, has_archived) = inner.read_and_acquire(ask, &targets, is_last).await;
             if has_archived && fetched.is_empty() && !is_last {
                 // Records after the aborted ones may already be available.
                 continue;
@@ -123,7 +123,7 @@ impl ShareDelivery {
 }
 
 impl Inner {
-    async fn ready(&self, group: &GroupId, partition: PartitionId) -> Result<Arc<SharePartition>, ShareError> {
+    async fn load_window(&self, group: &GroupId, partition: PartitionId) -> Result<Arc<SharePartition>, ShareError> {
         let target = self.share_partition(group, partition)?;
         target.load(self).await?;
         Ok(target)
@@ -140,26 +140,26 @@ impl Inner {
 
     /// Makes one attempt over all partitions. It acquires nothing if fewer than `bytes_min` are available and waiting
     /// can help. `is_last` says that the request will not wait again. Also returns whether records were archived.
-    async fn look_and_acquire(
+    async fn read_and_acquire(
         self: &Arc<Self>,
         ask: &FetchAsk,
         targets: &[Arc<SharePartition>],
         is_last: bool,
     ) -> (Vec<Fetched>, bool) {
         let settings = self.group_settings(&ask.group);
-        let mut looked = Vec::with_capacity(targets.len());
+        let mut available = Vec::with_capacity(targets.len());
         let mut left = ask.bytes_max;
         let mut is_first = true;
         for target in targets {
-            let one = self.look(target, ask, &settings, left, is_first).await;
-            let bytes = one.as_ref().map_or(0, |looked| looked.bytes);
+            let one = self.read_available(target, ask, &settings, left, is_first).await;
+            let bytes = one.as_ref().map_or(0, |available| available.bytes);
             left = left.saturating_sub(bytes);
             is_first &= bytes == 0;
-            looked.push((target, one));
+            available.push((target, one));
         }
-        let bytes: usize = looked.iter().map(|(_, one)| one.as_ref().map_or(0, |looked| looked.bytes)).sum();
-        let has_error = looked.iter().any(|(_, one)| one.is_err());
-        let is_limited = looked.iter().any(|(_, one)| one.as_ref().is_ok_and(|looked| looked.is_limited));
+        let bytes: usize = available.iter().map(|(_, one)| one.as_ref().map_or(0, |available| available.bytes)).sum();
+        let has_error = available.iter().any(|(_, one)| one.is_err());
+        let is_limited = available.iter().any(|(_, one)| one.as_ref().is_ok_and(|available| available.is_limited));
         if bytes < ask.bytes_min && !is_limited && !is_last && !has_error {
             return (Vec::new(), false);
         }
@@ -167,11 +167,11 @@ impl Inner {
         let mut records_left = ask.records_max;
         let mut size = DeliverySize::default();
         let mut reported = Vec::new();
-        for (target, one) in looked {
+        for (target, one) in available {
             let fetched = match one {
-                Ok(looked) => {
-                    has_archived |= !looked.aborted.is_empty() && self.archive(target, &looked.aborted);
-                    self.acquire(target, looked, ask, &settings, &mut records_left, &mut size)
+                Ok(available) => {
+                    has_archived |= !available.aborted.is_empty() && self.archive(target, &available.aborted);
+                    self.acquire(target, available, ask, &settings, &mut records_left, &mut size)
                 }
                 Err(error) => Some(Fetched::failed(target.partition, error)),
             };
@@ -194,7 +194,7 @@ impl Inner {
     }
 
     /// Reads the batches of one partition that have available records, without locking any.
-    async fn look(
+    async fn read_available(
         self: &Arc<Self>,
         target: &Arc<SharePartition>,
         ask: &FetchAsk,
@@ -212,6 +212,7 @@ impl Inner {
 
         let now = self.timer.now();
         let (spans, has_moved) = target.with(|window| {
+            // Drop the records that retention has removed, and end the locks whose time is over.
             let has_moved = window.advance(start) | window.expire(&settings.rules, now);
             (window.spans(ask.records_max, &settings.rules), has_moved)
         })?;
@@ -221,6 +222,7 @@ impl Inner {
 
         let Some(first) = spans.first() else { return Ok(ReadBatches::default()) };
         let first = Offset(i64::try_from(first.first).unwrap_or(i64::MAX));
+        // The *holder* is the replicated log (shard) that stores these records.
         let holder = self.shard.holder(partition, first).ok_or(ProposeError::NotLeader)?;
         let Some(log) = holder.log(partition) else { return Ok(ReadBatches::default()) };
         let end = log.look(|tail| {
@@ -232,34 +234,37 @@ impl Inner {
             return Ok(ReadBatches::default());
         }
 
+        // Records that are in memory (*hot*) are read on this thread.
         let is_hot = holder.is_hot(partition, first);
         let committed_in = settings.read_committed.then_some(log);
         let limits = Limits { end: number(end), records_max: ask.records_max, bytes_max, at_least_one };
         let read = move || read_spans(&holder, partition, &spans, limits, committed_in.as_deref());
-        let looked = if is_hot {
+        let available = if is_hot {
             read()
         } else {
             tokio::task::spawn_blocking(move || scan_step(read)).await.map_err(|_| ShareError::Lost)?
         };
-        Ok(looked?)
+        Ok(available?)
     }
 
+    /// Locks the available records of the batches that were read, and subtracts them from `records_left`. Returns the
+    /// batches that have such a record, or `None` if there is none.
     fn acquire(
         &self,
         target: &SharePartition,
-        looked: ReadBatches,
+        available: ReadBatches,
         ask: &FetchAsk,
         settings: &GroupSettings,
         records_left: &mut u64,
         size: &mut DeliverySize,
     ) -> Option<Fetched> {
-        if looked.batches.is_empty() || *records_left == 0 {
+        if available.batches.is_empty() || *records_left == 0 {
             return None;
         }
         let now = self.timer.now();
         let requested = AcquireRequest { records_max: *records_left, exact: ask.exact };
-        let acquired =
-            target.with(|window| window.acquire(&ask.member, &looked.batches, requested, size, &settings.rules, now));
+        let acquired = target
+            .with(|window| window.acquire(&ask.member, &available.batches, requested, size, &settings.rules, now));
         let acquired = match acquired {
             Ok(acquired) => acquired,
             Err(error) => return Some(Fetched::failed(target.partition, error)),
@@ -272,7 +277,7 @@ impl Inner {
         *records_left = records_left.saturating_sub(count);
         let mut fetched =
             Fetched { partition: target.partition, outcome: Ok(()), pieces: Vec::new(), bytes: 0, acquired };
-        for ((first, end), (pieces, bytes)) in looked.batches.iter().zip(looked.pieces) {
+        for ((first, end), (pieces, bytes)) in available.batches.iter().zip(available.pieces) {
             if fetched.acquired.iter().any(|run| run.first < *end && run.last >= *first) {
                 fetched.pieces.extend(pieces);
                 fetched.bytes += bytes;
@@ -298,6 +303,8 @@ struct Limits {
     at_least_one: bool,
 }
 
+/// Reads the batches that cover `spans`, one at a time, up to the limits. `committed_in` knows the outcomes of
+/// transactions, and is set if only committed records are wanted.
 fn read_spans(
     shard: &ShardHandle,
     partition: PartitionId,
@@ -306,34 +313,34 @@ fn read_spans(
     committed_in: Option<&PartitionLog>,
 ) -> Result<ReadBatches, ReadError> {
     let Limits { end, records_max, bytes_max, at_least_one } = limits;
-    let mut looked = ReadBatches::default();
+    let mut available = ReadBatches::default();
     let mut records = 0;
     // Up to where the last batch reached: a span that begins in it is read already.
     let mut read_to = 0;
     for span in spans {
         let mut at = span.first.max(read_to);
         while at < end && span.last.is_none_or(|last| at <= last) {
-            let is_first = looked.bytes == 0;
-            if records >= records_max || (looked.bytes >= bytes_max && !(is_first && at_least_one)) {
-                return Ok(ReadBatches { is_limited: true, ..looked });
+            let is_first = available.bytes == 0;
+            if records >= records_max || (available.bytes >= bytes_max && !(is_first && at_least_one)) {
+                return Ok(ReadBatches { is_limited: true, ..available });
             }
             // With a limit of one byte and at least one batch, this reads exactly one batch.
             let fetched = shard.read(partition, Offset(i64::try_from(at).unwrap_or(i64::MAX)), 1, true)?;
             let next = number(fetched.next_offset);
-            let is_too_much = looked.bytes + fetched.bytes > bytes_max && !(is_first && at_least_one);
+            let is_too_much = available.bytes + fetched.bytes > bytes_max && !(is_first && at_least_one);
             if fetched.bytes == 0 || next <= at || is_too_much {
-                return Ok(ReadBatches { is_limited: is_too_much, ..looked });
+                return Ok(ReadBatches { is_limited: is_too_much, ..available });
             }
-            if let Some(aborted) = skipped(committed_in, &fetched.pieces)? {
-                looked.aborted.push(at..=aborted);
+            if let Some(aborted) = last_undeliverable_offset(committed_in, &fetched.pieces)? {
+                available.aborted.push(at..=aborted);
                 at = next;
                 read_to = next;
                 continue;
             }
             records += span.last.map_or(next, |last| next.min(last + 1)) - at;
-            looked.batches.push((at, next));
-            looked.pieces.push((fetched.pieces, fetched.bytes));
-            looked.bytes += fetched.bytes;
+            available.batches.push((at, next));
+            available.pieces.push((fetched.pieces, fetched.bytes));
+            available.bytes += fetched.bytes;
             at = next;
             read_to = next;
         }
@@ -341,12 +348,12 @@ fn read_spans(
 
     // Without an open span, the window has no room for new records.
     let takes_new_records = records < records_max && spans.iter().any(|span| span.last.is_none());
-    Ok(ReadBatches { is_limited: !takes_new_records, ..looked })
+    Ok(ReadBatches { is_limited: !takes_new_records, ..available })
 }
 
 /// The last offset of a batch that must not be delivered: one of an aborted transaction, or a *filler*, a control batch
 /// that only stands for missing offsets. A consumer would acknowledge those one by one.
-fn skipped(committed_in: Option<&PartitionLog>, pieces: &[Piece]) -> Result<Option<u64>, ReadError> {
+fn last_undeliverable_offset(committed_in: Option<&PartitionLog>, pieces: &[Piece]) -> Result<Option<u64>, ReadError> {
     let mut head = Vec::with_capacity(HEADER_BYTES);
     for piece in pieces {
         let wanted = HEADER_BYTES - head.len();

@@ -1,21 +1,18 @@
-//! The part of a persistent subscription's task that moves events. `task.rs` has its loop and its requests.
+//! Moves the events of a persistent subscription, in which the server hands events to consumers and tracks their
+//! acknowledgements. The loop of its `Task` (`task.rs`) calls this file with each new event and each finished job.
 //!
-//! New events are offered to the state machine of the subscription, which answers with *effects*: deliver an event,
-//! park it (set it aside after failures), or store the checkpoint. Effects that need I/O run as background *jobs*, so
-//! that deliveries continue meanwhile, and their results return here. The replay of parked events is here too.
+//! A state machine without I/O, `self.group`, decides what happens, and answers each input with *effects*. `perform`
+//! passes each of them to `do_one`. For example:
 //!
-//! `self.group` is that state machine. It knows each event as a number in a *lane*: `Main` for new events, and `Replay`
-//! for parked ones that are delivered again. To *keep* a lane stores its progress, which for `Replay` truncates the
-//! stream of parked events. To *pass* a number skips it. A *seat* is a connected consumer, and its *outbox* is its send
-//! queue.
+//! 1. Event 41 arrives (`on_followed`). Its contents go into `items`, and the group is offered its number.
+//! 2. The group answers `Deliver`, so the event goes into the send queue (`outbox`) of a connected consumer (a `seat`).
+//! 3. After too many failed deliveries, the group answers `Park`. The event is then set aside in a separate stream,
+//!    `self.parked`. That needs I/O, so it runs as a background *job* whose result returns to `on_done`.
+//! 4. When all events up to 41 are finished, `Keep` stores that progress as the checkpoint, also in a job.
 //!
-//! `Task` is defined in `task.rs`. Its `source` is the open reader of new events, and `feed` knows which events the
-//! subscription wants and how they are numbered. `items` has the contents of the unfinished events, and `parked` is the
-//! stream of parked ones. A replay runs until its lane has reached `replay_end`. `perform` calls `do_one` for each
-//! effect.
-//!
-//! The word *follow* has two uses. `Followed` is what the source delivers next. The function `follow` reads the event
-//! to which a link event points, and `JobResult::Followed` is its result.
+//! An operator can *replay* parked events, which delivers them again. The group numbers these separately, by their
+//! versions in the parked stream: they are in the *lane* `Replay`, and new events are in `Main`. For that lane, `Keep`
+//! deletes the finished events from the parked stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +43,9 @@ pub(super) type ReplayPage = Result<(Vec<(u64, Option<Item>)>, u64), ReadError>;
 /// The result of a job.
 pub(super) enum JobResult {
     Parked(ItemId),
+    /// The progress of a lane is stored up to this checkpoint.
     Kept(Lane, u64),
+    /// The event with this number was a link, and `follow` has read the event to which it points.
     Followed(u64, Box<Result<Item, ReadError>>),
     /// The version range of the parked stream.
     ReplayRange(Option<u64>, oneshot::Sender<Result<(), ManageError>>, Result<(u64, u64), ReadError>),
@@ -57,10 +56,11 @@ pub(super) enum JobResult {
 }
 
 impl Task {
+    /// Handles the next message of `source`, the reader of new events.
     pub(super) fn on_followed(&mut self, followed: Option<Result<Followed, ReadError>>) {
         match followed {
             Some(Ok(Followed::Event(event))) => self.on_event(event),
-            Some(Ok(Followed::Checkpoint(position))) => self.pass(position.0),
+            Some(Ok(Followed::Checkpoint(position))) => self.skip_through(position.0),
             Some(Ok(Followed::CaughtUp { .. })) => self.group.set_phase(Phase::Live),
             Some(Ok(Followed::FellBehind { .. })) => self.group.set_phase(Phase::History),
             Some(Err(error)) => self.reopen_source_later(&error),
@@ -68,28 +68,32 @@ impl Task {
         }
     }
 
+    /// Offers a new event to the group, unless the subscription does not want it. If it is a link that must be
+    /// resolved, a job first reads the event to which it points.
     fn on_event(&mut self, event: Box<Recorded>) {
         let Some(number) = self.feed.number_of(&event) else { return };
         self.source_backoff.reset();
         self.last_known = Some(number);
         if !self.feed.wants(&event) {
-            self.pass(number);
+            self.skip_through(number);
         } else if self.definition.settings.resolve_links && is_link(&event) {
             self.is_following_link = true;
             let store = self.store.clone();
             self.jobs
                 .push(Box::pin(async move { JobResult::Followed(number, Box::new(follow(&store, *event).await)) }));
         } else {
-            self.take_in(ItemId::main(number), Item { event: Some(*event), link: None });
+            self.offer_to_group(ItemId::main(number), Item { event: Some(*event), link: None });
         }
     }
 
-    fn pass(&mut self, number: u64) {
+    /// Lets the progress of the main lane move past `number` without a delivery.
+    fn skip_through(&mut self, number: u64) {
         let effects = self.group.pass(Lane::Main, number.saturating_add(1), self.now());
         self.perform(effects);
     }
 
-    fn take_in(&mut self, id: ItemId, item: Item) {
+    /// Does nothing if the group has already been offered this number.
+    fn offer_to_group(&mut self, id: ItemId, item: Item) {
         if id.number < self.group.next_number(id.lane) {
             return;
         }
@@ -138,7 +142,7 @@ impl Task {
                     self.items_bytes -= item.bytes();
                 }
             }
-            Effect::Keep { lane: Lane::Main, checkpoint } => self.keep(checkpoint),
+            Effect::Keep { lane: Lane::Main, checkpoint } => self.store_checkpoint(checkpoint),
             Effect::Keep { lane: Lane::Replay, checkpoint } => {
                 let parked = self.parked.clone();
                 self.jobs.push(Box::pin(async move {
@@ -167,13 +171,13 @@ impl Task {
         }));
     }
 
-    fn keep(&mut self, checkpoint: u64) {
+    fn store_checkpoint(&mut self, checkpoint: u64) {
         let store = self.store.clone();
         let name = self.name.to_string();
         let definition = self.definition.clone();
         self.jobs.push(Box::pin(async move {
             let progress = SubscriptionProgress { checkpoint, has_advanced: true };
-            if keep(&store, &name, progress, &definition).await {
+            if propose_checkpoint(&store, &name, progress, &definition).await {
                 JobResult::Kept(Lane::Main, checkpoint)
             } else {
                 JobResult::StoreClosed
@@ -197,7 +201,7 @@ impl Task {
             JobResult::Followed(number, item) => {
                 self.is_following_link = false;
                 match *item {
-                    Ok(item) => self.take_in(ItemId::main(number), item),
+                    Ok(item) => self.offer_to_group(ItemId::main(number), item),
                     // The source is opened again at the first number that the group has not been offered, which
                     // includes this link.
                     Err(error) => self.reopen_source_later(&error),
@@ -248,7 +252,7 @@ impl Task {
                 items.retain(|(version, _)| *version < self.replay_end);
                 for (version, item) in items {
                     match item {
-                        Some(item) => self.take_in(ItemId::replay(version), item),
+                        Some(item) => self.offer_to_group(ItemId::replay(version), item),
                         None => {
                             warn!(subscription = %self.name, version, "a parked event no longer exists; it is not replayed");
                         }
@@ -265,6 +269,7 @@ impl Task {
         }
     }
 
+    /// Deletes the oldest `limit` parked events, or all, without delivering them.
     pub(super) fn truncate(&mut self, limit: Option<u64>, answer: oneshot::Sender<Result<(), ManageError>>) {
         let parked = self.parked.clone();
         self.jobs.push(Box::pin(async move {
@@ -288,7 +293,12 @@ impl Task {
 
 /// Stores the checkpoint of a subscription in the log, and waits without a time limit until that is durable. Returns
 /// false if the store is closed.
-async fn keep(store: &EventStore, name: &str, progress: SubscriptionProgress, definition: &Definition) -> bool {
+async fn propose_checkpoint(
+    store: &EventStore,
+    name: &str,
+    progress: SubscriptionProgress,
+    definition: &Definition,
+) -> bool {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let body = stored_format::encode(progress, definition);
