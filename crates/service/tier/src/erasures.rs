@@ -1,16 +1,17 @@
-//! Stores the erasures of a cluster in its bucket, with *marks*: empty objects whose names say how far the erased data
-//! has left the bucket. An *erasure* is a set of rules that select the records of a person. By the marks, a new leader
-//! continues that work where the last one stopped.
+//! Stores the erasures of a cluster in its bucket, and how far each has come there. An *erasure* is a set of rules that
+//! select the records of a person.
 //!
-//! The rules are outside the *restore points*, which are the stored checkpoints, and never expire, because a restore of
-//! an earlier state needs them. A mark states a fact that stays true, so a late write by a deposed leader is harmless.
-//! A restore or a failover that loses entries begins a new *timeline*, which uses the lost LSNs again. So a mark also
-//! names the timeline of its erasure.
+//! Suppose that entry 900 of the main log (shard 0) erases a customer. A restore of yesterday's state would bring the
+//! records back, so it needs these rules. The leader therefore stores them below `erasures` (`store_rules`), outside
+//! the stored checkpoints (*restore points*), and they never expire.
 //!
-//! `Tier` (in `tier.rs`) connects one *shard*, a replicated log, on this member to the object store. Its `bucket` is
-//! the directory of that shard there. Only shard 0 (`MAIN`) stores the rules, and `rules_stored_to` remembers up to
-//! which LSN it has done so. The other shards are *data shards*, with the records of some partitions. `seal` encodes an
-//! object with a checksum.
+//! Removing the data from the bucket takes several steps (`worker/erase.rs`). Each leaves a *mark*, an object without
+//! contents whose name states a [`Fact`]. For example, `erased/00000000000000000900-member-2` says that node 2 no
+//! longer refers to data of the erasures up to 900. By the marks, a new leader continues where the last one stopped. A
+//! fact stays true, so a late write by a deposed leader is harmless.
+//!
+//! A restore or a failover that loses entries begins a new branch of the history, a *timeline*, which uses the lost
+//! LSNs again. The name of a mark on such a branch therefore ends with the id of that branch.
 
 use std::sync::atomic::Ordering;
 
@@ -95,7 +96,7 @@ impl Marks {
         })
     }
 
-    /// The last erasure that has an accepted clean point, or 0.
+    /// The last erasure with a mark `CleanFrom` whose restore point passes `accepts`, or 0.
     pub fn last_clean(&self, accepts: impl Fn(&PointId) -> bool) -> Lsn {
         self.clean_points().rfind(|(_, point)| accepts(point)).map_or(Lsn(0), |(erasure, _)| erasure)
     }

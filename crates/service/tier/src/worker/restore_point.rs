@@ -1,20 +1,19 @@
-//! Stores a *restore point*: a whole checkpoint in the bucket, from which `daybook restore` can begin.
+//! Stores a *restore point*: the whole state of a replicated log (a *shard*) as of one entry, in the bucket. `daybook
+//! restore` begins from one, and so needs only the log after it. On the leader, the `Worker` (`worker.rs`) calls
+//! `take_point_if_due` in each of its rounds.
 //!
-//! The leader does this at an interval, and at the start of each term. It pins a checkpoint, and uploads the index
-//! store, the state of the views and the segments, as far as the bucket does not have them yet. The object that lists
-//! all these pieces is written last, so an interrupted upload leaves no restore point.
+//! Suppose that the last point is at entry 5,000, and the shard has reached 9,000. `take_point` then does this:
 //!
-//! To *pin* a checkpoint keeps its files from being deleted. The *index store* has the state other than records. Its
-//! entries and those of the views are stored as *patches* to the previous restore point where possible. A *data shard*
-//! is a further log with its own restore points. The main shard needs each at a certain entry, its *position*.
+//! 1. It dumps the materialized views, writes a checkpoint, and *pins* it, which keeps its files from being deleted.
+//! 2. It uploads the views and the *index store*, which has all state other than records. Where possible, it stores
+//!    only a *patch*, their difference from the point at 5,000.
+//! 3. It uploads the segments that the bucket lacks, in pieces called *chunks*. A file that is already uploaded has a
+//!    local *chunk list*, which names its chunks.
+//! 4. It writes the object that lists all these pieces. An interrupted upload therefore leaves no restore point.
 //!
-//! `Worker` (in `worker.rs`) does the periodic work with the bucket for one *shard*, a replicated log, on this member.
-//! `self.shard` is that shard, and `self.tier` has its directory in the bucket, its local directory and its options.
-//! `self.main` is the main shard. `tier.views` gives access to the materialized views, and is set only for the main
-//! shard, once they run. Files are stored as *chunks*, and a local *chunk list* names those of a file that is already
-//! uploaded. To `publish` is to store this member's list of the chunks that it uses, which protects them from deletion.
-//! An *erasure* removes the data of a person. A data shard is *abandoned* if an operator has given up its records as
-//! lost.
+//! Records can also be in further logs, the *data shards*, which have their own restore points. If entry 9,000 of the
+//! main shard refers to entry 700 of a data shard, then 700 is the *position* of that shard. Step 4 waits until the
+//! bucket can restore it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -39,7 +38,9 @@ const DATA_SHARD_WAIT_MAX: Duration = Duration::from_secs(10);
 const DATA_SHARD_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl Worker {
-    /// Every term gets a restore point, because the previous leader may have left a gap in the log.
+    /// Takes a point if one is due. `last` is the newest in the bucket. Every term gets one, because the previous
+    /// leader may have left a gap in the log. Otherwise one is due after a known gap (`point_needed`), or when the last
+    /// is old and something has changed. The main shard waits until its views run (`tier.views`).
     pub(super) fn take_point_if_due(&mut self, last: Option<PointId>, term: Term) -> Result<(), TierError> {
         if self.tier.shard == MAIN && self.tier.views.get().is_none() {
             return Ok(());
@@ -59,9 +60,9 @@ impl Worker {
                 || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_patch))
         });
         let damage = self.tier.uploader.lock().damaged.len();
-        // A new point is also due when more chunks are known to be damaged, or another data shard was abandoned. A
-        // restore from an earlier point could not pass the last batches of that shard if they have not reached the
-        // bucket.
+        // A new point is also due when more chunks are known to be damaged, or an operator has given up another data
+        // shard as lost (*abandoned* it). A restore from an earlier point could not pass the last batches of that shard
+        // if they have not reached the bucket.
         let abandoned = self.shard.shard_map().borrow().shards.values().filter(|info| info.is_abandoned).count();
 
         if (is_due || damage > self.damage_at_point || abandoned > self.abandoned_at_point)
@@ -114,9 +115,11 @@ impl Worker {
     }
 
     pub(super) fn take_point(&mut self) -> Result<PointId, TierError> {
-        // This removes the chunk lists that refer to damaged chunks, so that the pin does not get them.
+        // `publish` stores this member's list of the chunks that it uses. It also removes the chunk lists that refer to
+        // damaged chunks, so that the pin does not get them.
         self.tier.uploader.lock().publish(BTreeSet::new())?;
-        // The erasures are checked before the views are dumped. The dump can have erased data, unless the erasure had
+        // An *erasure* removes the data of a person. `clean_after` is the last one, if this point is free of its data.
+        // That is checked before the views are dumped, because the dump can have erased data unless the erasure had
         // ended before it began.
         let erasures = self.main.erasures();
         let last_erasure = erasures.iter().last().map(|erasure| erasure.id.as_u128());
@@ -142,14 +145,14 @@ impl Worker {
         let id = PointId { entry, time: TimestampMs(self.shard.clock().now_ms()) };
 
         let mut point = RestorePoint { clean_after, ..RestorePoint::default() };
-        // `files` gets the files whose chunk lists do not cover them, and `numbers` their indexes in `point.files`.
-        let mut numbers = Vec::new();
+        // `files` gets the files that their chunk lists do not cover, and `file_indexes` their places in `point.files`.
+        let mut file_indexes = Vec::new();
         let mut files = Vec::new();
         for file in pinned.files() {
             let chunks = if_exists(read_list(&chunk_list_path(&file.path)))?.unwrap_or_default();
             if chunks.iter().map(Chunk::bytes).sum::<u64>() != file.bytes {
                 let split = self.split(file.path.clone(), file.bytes)?;
-                numbers.push(point.files.len());
+                file_indexes.push(point.files.len());
                 files.push(if file.is_closed { split } else { split.with_growing_end()? });
             }
             point.files.push(chunks);
@@ -176,11 +179,12 @@ impl Worker {
         point.views = parts.write(of_views, &previous.views)?;
         point.index = parts.write(pinned.entries().map(|entry| Ok(entry?)), &previous.index)?;
         self.hashes = hashes;
-        for (number, file) in numbers.iter().zip(&files) {
-            point.files[*number] = upload.file(file)?.ok_or(TierError::MissingPinnedFile)?;
+        for (index, file) in file_indexes.iter().zip(&files) {
+            point.files[*index] = upload.file(file)?.ok_or(TierError::MissingPinnedFile)?;
         }
 
-        let own: Vec<Chunk> = numbers.iter().flat_map(|n| &point.files[*n]).chain(point.pages()).copied().collect();
+        let own: Vec<Chunk> =
+            file_indexes.iter().flat_map(|n| &point.files[*n]).chain(point.pages()).copied().collect();
         // This file puts the new objects into this member's next reference list, which keeps them from being deleted.
         replace(&self.tier.shard_dir, POINT_FILE, &encode_list(&own))?;
 
