@@ -1,27 +1,22 @@
-//! Compacts one partition, which removes every record that a later record of the same key has superseded. It first
-//! reads the new records into a *key map*, which has the latest offset of each key, and then rewrites the segments
-//! without the superseded records.
+//! Compacts a partition, which removes every record that a later record of the same key has superseded. Each member
+//! does that for its own files: its `Worker` (`cleaner.rs`) calls `compact` repeatedly, on a thread of its own.
 //!
-//! Each member compacts its own files. The *holder* of a partition is the replicated log (shard) that has those files:
-//! the main shard, or a *data shard*. The *holds* are the offsets from which tables, views and sinks still need the
-//! records. The order of the steps makes it safe to stop at any point:
+//! Suppose that the files are compacted up to offset 100, and the key `a` has records at 40, 120 and 180. The offsets
+//! from 100 on are *dirty*. A table, a view or a sink *holds* the records that it still needs, here those from 200 on.
+//! The order of the steps makes it safe to stop at any point:
 //!
-//! 1. The leader writes its *decision* to the log: the offset up to which the partition will be compacted. From then
-//!    on, every member may drop superseded records below it.
-//! 2. The segments are rewritten. A checkpoint then installs them in place of the old ones, which is the *takeover*.
-//! 3. The files record how far they are compacted, in a checkpoint that includes all rewritten segments.
+//! 1. The offsets 100 to 199 are read into a *key map*, which has the latest offset of each key: 180 for `a`.
+//! 2. The leader writes its *decision* to the log: the partition will be compacted up to 200. From then on, every
+//!    member may drop superseded records below that offset.
+//! 3. The segments are rewritten without 40 and 120. A checkpoint, which saves the state of the log with its list of
+//!    segments, then installs them in place of the old ones. `Takeover` waits for that.
+//! 4. The files record that they are compacted up to 200, in a checkpoint that includes all rewritten segments.
 //!
 //! After a crash, compaction resumes from the offset recorded in the files. A tombstone is removed only below that
 //! offset, where no earlier record of its key remains.
 //!
-//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `self.shard` is the
-//! main shard, `failed` has the partitions that wait after a failure, and `leader` returns a handle for proposals if
-//! this member leads the holder. A *checkpoint* saves the state of a shard, including its list of segments. The *dirty*
-//! offsets are those that were never compacted, and `Pace` limits the bytes per second.
-//!
-//! `KeyRanges` remembers the lowest and highest key of each batch, so that a rewrite can skip the batches without a key
-//! of the key map. `OmittedValues` recognizes *partial* records, in which a database has omitted unchanged values. Such
-//! a record cannot supersede one that has these values.
+//! The topics are in the main log, `self.shard`. The files of a partition can belong to that or to a further log, a
+//! *data shard*. `holder` is the one that has them, and has nothing to do with the holds of readers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -156,11 +151,14 @@ impl Worker {
         holder.placement(partition).is_none().then_some(holder)
     }
 
+    /// Chooses the offsets to compact, or returns `None` if nothing is due. A decision that is not carried out yet
+    /// comes first. Otherwise only the leader plans: early compaction, or else by Kafka's rule, up to the first held
+    /// offset.
     fn plan(&self, holder: &ShardHandle, topic: &Topic, partition: PartitionId, holds: &HoldList) -> Option<Plan> {
         let files = holder.files().get(partition).filter(|files| !self.waits_after_start(&topic.settings, files))?;
         let log = holder.log(partition)?;
         let (start, stable, decided) = log.look(|tail| (tail.start, tail.stable, tail.compaction));
-        let look = Compactable {
+        let compactable = Compactable {
             segments: &files.segments(),
             start,
             stable,
@@ -169,26 +167,28 @@ impl Worker {
             now: self.time_for_age(topic.settings.min_compaction_lag_ms),
         };
         // An unreadable segment is reported when it is compacted.
-        let plan_for = |look| plan(&topic.settings, look, |base| files.first_timestamp(base).ok().flatten());
+        let plan_for =
+            |compactable| plan(&topic.settings, compactable, |base| files.first_timestamp(base).ok().flatten());
         // A follower only carries out what the leader has decided.
-        if look.decided_to > look.dirty_from() {
-            return plan_for(look);
+        if compactable.decided_to > compactable.dirty_from() {
+            return plan_for(compactable);
         }
         holder.leads()?;
         // The topic of a table can be compacted *early*, before its segments are full (`early_compaction.rs`).
-        if let Ok(Some(early)) = self.plan_early(topic, &files, look, holds) {
+        if let Ok(Some(early)) = self.plan_early(topic, &files, compactable, holds) {
             return Some(early);
         }
 
-        let due = plan_for(look)?;
+        let due = plan_for(compactable)?;
         // Early compaction closes segments before they are full, which must not make Kafka's rule due.
-        if topic.settings.compaction_delay_ms.is_some() && !fills_segment(&topic.settings, &files, look).unwrap_or(true)
+        if topic.settings.compaction_delay_ms.is_some()
+            && !fills_segment(&topic.settings, &files, compactable).unwrap_or(true)
         {
             return None;
         }
 
         match self.first_held(holds, topic, &files) {
-            Some(held) if held < due.dirty.to => plan_for(Compactable { stable: held, ..look }),
+            Some(held) if held < due.dirty.to => plan_for(Compactable { stable: held, ..compactable }),
             _ => Some(due),
         }
     }
@@ -238,6 +238,8 @@ impl Worker {
         Ok(self.first_held(&holds, &due.topic, files).is_some_and(|held| held < to))
     }
 
+    /// Takes the four steps. The result is empty if the partition is gone, a new reader needs its records, or there is
+    /// no decision.
     fn compact_partition(&mut self, due: &Due, holds: &HoldList) -> Result<Compacted, CleanerError> {
         let Due { holder, topic, plan, .. } = due;
         let partition = due.partition;
@@ -259,13 +261,15 @@ impl Worker {
         let omitted = OmittedValues::new(&topic.settings);
         let earlier_ranges = self.key_ranges.take_if(|(id, _)| *id == partition);
         let mut ranges = earlier_ranges.map(|(_, ranges)| ranges).unwrap_or_default();
-        let (keys, to) = self.learn(&files, &log, plan.dirty, &omitted, &mut ranges, &mut pace)?;
+        let (keys, to) = self.build_key_map(&files, &log, plan.dirty, &omitted, &mut ranges, &mut pace)?;
         ranges.end_key_map();
         if self.has_new_reader(due, holds, &files, to)? {
             return Ok(gone);
         }
 
-        let Some(decided) = self.decide(holder, partition, to, files.compacted_to(), &stop)? else { return Ok(gone) };
+        let Some(decided) = self.decide_bounds(holder, partition, to, files.compacted_to(), &stop)? else {
+            return Ok(gone);
+        };
         // A table can still need a tombstone that has expired, because it also deletes a row in another partition or
         // with another spelling of its key (`needed_tombstones.rs`).
         let expired = files.compacted_to().min(decided.tombstones_below);
@@ -320,7 +324,11 @@ impl Worker {
 
     /// Returns the latest offset of each key in `dirty`, or in the prefix that fits into the key map, and the offset
     /// reached.
-    fn learn(
+    ///
+    /// `ranges` gets the lowest and highest key of each batch, so that a rewrite can skip the batches without a key of
+    /// the map. `omitted` recognizes *partial* records, in which a database has left out unchanged values. Such a
+    /// record cannot supersede one that has these values.
+    fn build_key_map(
         &self,
         files: &PartitionFiles,
         log: &PartitionLog,
@@ -377,7 +385,7 @@ impl Worker {
     /// Proposes to compact up to `to`, and returns the bounds that `holder` then has. A follower only reads them.
     /// `done_to` is how far the local files are compacted. Returns `None` if the topic was deleted or is no longer
     /// compacted, or if leadership was lost before the decision.
-    fn decide(
+    fn decide_bounds(
         &self,
         holder: &ShardHandle,
         partition: PartitionId,
@@ -385,8 +393,8 @@ impl Worker {
         done_to: Offset,
         stop: &Stop,
     ) -> Result<Option<CompactionBounds>, CleanerError> {
-        let placed = || holder.log(partition).map(|log| log.look(|tail| tail.compaction));
-        let Some(leader) = self.leader(holder) else { return Ok(placed().filter(|decided| decided.to >= to)) };
+        let local_bounds = || holder.log(partition).map(|log| log.look(|tail| tail.compaction));
+        let Some(leader) = self.leader(holder) else { return Ok(local_bounds().filter(|decided| decided.to >= to)) };
 
         // Apply forgets aborted transactions below `done_to`. Another member may still have their records, and would
         // then serve them as committed.
@@ -397,15 +405,15 @@ impl Worker {
 
         // Readers get the bounds from the shard that has the files, so it must have them before any record is removed.
         let began = Instant::now();
-        while placed()
-            .is_some_and(|placed| placed.to < decided.to || placed.tombstones_below < decided.tombstones_below)
-        {
+        while local_bounds().is_some_and(|local_bounds| {
+            local_bounds.to < decided.to || local_bounds.tombstones_below < decided.tombstones_below
+        }) {
             if began.elapsed() > BOUNDS_WAIT_MAX {
                 return Err(ReadError::Unavailable { shard: holder.id() }.into());
             }
             stop.sleep(BOUNDS_POLL_INTERVAL)?;
         }
-        Ok(placed())
+        Ok(local_bounds())
     }
 
     /// Rewrites the segments that begin in `bases` as one. Returns `None` if they no longer exist.

@@ -8,12 +8,11 @@
 //! all known readers have come. A consumer that never returns must not fill the disk. Therefore Kafka's rule still applies
 //! when the records that wait would fill a segment, by their size or by their age. `holds.rs` says for whom that rule waits.
 //!
-//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `compact.rs` calls
-//! this file while it chooses the next partition. A `Compactable` has the segments and offsets of that partition, and
-//! the *dirty* records, from `dirty_from` on, were never compacted. One *pass* compacts as many of them as fit into the
-//! *key map*, which has the latest offset of each key. `time_for_age` is the present time, as far as the clock can be
-//! trusted. A rewritten segment is installed by a *checkpoint*, which saves the state of the log. Records before
-//! `local_from` are only in object storage.
+//! `compact.rs` calls `plan_early` while it chooses the next partition. Suppose that the offsets from 1,000 on were
+//! never compacted (they are *dirty*), that those from 9,000 on are younger than the delay, and that a consumer group
+//! has come to 7,000. The plan then covers 1,000 to 6,999, if these records have at least 4 MiB and are a large enough
+//! part of the partition. One *pass* compacts as many of them as fit into the *key map*, which has the latest offset of
+//! each key.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -41,11 +40,11 @@ impl Worker {
         &self,
         topic: &Topic,
         files: &PartitionFiles,
-        look: Compactable<'_>,
+        compactable: Compactable<'_>,
         holds: &HoldList,
     ) -> Result<Option<Plan>, ReadError> {
         let settings = &topic.settings;
-        let (Some(delay_ms), Some(last)) = (settings.compaction_delay_ms, look.segments.last()) else {
+        let (Some(delay_ms), Some(last)) = (settings.compaction_delay_ms, compactable.segments.last()) else {
             return Ok(None);
         };
         // Compaction joins old segments with new ones. If it did that all the time, none would ever expire.
@@ -54,8 +53,9 @@ impl Worker {
         }
 
         // This check is repeated often, so it must not download anything.
-        let from = look.dirty_from();
-        let end = last.next_offset.min(look.stable);
+        let from = compactable.dirty_from();
+        let end = last.next_offset.min(compactable.stable);
+        // The records before `local_from` are only in object storage.
         if from < files.tiered_offsets().local_from || stored_bytes(files, from..end)? < EARLY_BYTES_MIN {
             return Ok(None);
         }
@@ -77,7 +77,8 @@ impl Worker {
 
         // Each pass reads all earlier records, so the lower ratio applies only if one pass is enough.
         let is_last_pass = to.0.abs_diff(from.0) <= self.options.key_map_bytes_max / BYTES_PER_KEY_MAX;
-        let divisor = if to == look.stable && is_last_pass { IDLE_RATIO_DIVISOR } else { 1.0 };
+        // If the plan reaches the end of the committed records (`stable`), the writes have ended.
+        let divisor = if to == compactable.stable && is_last_pass { IDLE_RATIO_DIVISOR } else { 1.0 };
         let is_due = dirty_bytes >= EARLY_BYTES_MIN && dirty_ratio > settings.min_cleanable_dirty_ratio / divisor;
         Ok(is_due.then_some(Plan { dirty: Dirty { from, to }, dirty_ratio, is_resumed: false }))
     }
@@ -97,12 +98,12 @@ impl Worker {
 pub(crate) fn fills_segment(
     settings: &TopicSettings,
     files: &PartitionFiles,
-    look: Compactable<'_>,
+    compactable: Compactable<'_>,
 ) -> Result<bool, ReadError> {
-    let from = look.dirty_from();
-    let dirty = || look.segments.iter().filter(|segment| segment.next_offset > from);
-    let first_time = files.headers(from, 1)?.first().map_or(look.now, |first| first.max_timestamp);
-    let last_time = dirty().map(|segment| segment.max_timestamp).fold(look.now, Ord::max);
+    let from = compactable.dirty_from();
+    let dirty = || compactable.segments.iter().filter(|segment| segment.next_offset > from);
+    let first_time = files.headers(from, 1)?.first().map_or(compactable.now, |first| first.max_timestamp);
+    let last_time = dirty().map(|segment| segment.max_timestamp).fold(compactable.now, Ord::max);
 
     let is_old = last_time.0.saturating_sub(first_time.0) > settings.segment_ms_max();
     Ok(is_old || stored_bytes(files, from..Offset(i64::MAX))? > settings.segment_bytes)

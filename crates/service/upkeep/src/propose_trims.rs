@@ -1,17 +1,13 @@
 //! Runs retention: checks each partition that this node leads, and proposes a new start for those that exceed the age
-//! or size limit of their topic.
+//! or size limit of their topic. The `Worker` (`cleaner.rs`) calls `retain` periodically, on a thread of its own.
 //!
-//! `retention.rs` computes that start from the segments. This file lowers it if a table, a view or a sink still needs
-//! the records, and proposes the commands in groups. The files are deleted later, by a checkpoint on each member.
+//! A table, a view or a sink *holds* the records that it has not processed. Suppose that the segments before offset
+//! 5,000 have expired (`retention.rs` computes that), but a sink has only come to 3,000. The start then advances no
+//! further than 3,000. The hold of a running table is `unlimited`. That of a view, a sink or a stalled table is
+//! `limited`: it ends for records that are older than the topic allows for such holds.
 //!
-//! Such a reader *holds* the records that it has not processed. `self.shard` is the main shard, which has the topics
-//! and takes all these commands. A partition can be stored in a data shard instead, whose leader then checks it.
-//!
-//! `Worker` (in `cleaner.rs`) runs retention and compaction on a thread of its own, on each member. `hold_list` returns
-//! the holds of all readers. For one partition, `unlimited` is the first offset that a running table needs, and
-//! `limited` the first that a view, a sink or a stalled table needs. `holds.limits.apply` ends the limited holds of
-//! records that are older than the topic allows. `leader` returns a handle for proposals if this member leads a shard.
-//! A *checkpoint* saves the state of a shard to the disk.
+//! The commands are proposed in groups to the main log, `self.shard`. That also applies to a partition in a further log
+//! (a *data shard*), which the leader of that log checks. Each member deletes the files later, when it saves its state.
 
 use daybook_command::TrimPartition;
 use daybook_handle::ShardHandle;
@@ -53,6 +49,7 @@ impl Worker {
         Ok(checked.trimmed)
     }
 
+    /// Checks the partitions that are stored in `shards`, and proposes their new starts through `leader`.
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle, checked: &mut Checked) -> Result<(), CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
         let has_access_rules = self.shard.has_access_rules();
@@ -111,11 +108,11 @@ impl Worker {
         let (start, stable) = self.shard.log(id)?.look(|tail| (tail.start, tail.stable));
         let segments = self.shard.layout(id)?.segments;
 
-        let stored = holds.unlimited.map_or(stable, |held| held.min(stable));
-        let delivered = holds.limited.map_or(stored, |held| held.min(stored));
-        let kept = |end, limits: Limits| {
+        let read_by_tables = holds.unlimited.map_or(stable, |held| held.min(stable));
+        let read_by_all = holds.limited.map_or(read_by_tables, |held| held.min(read_by_tables));
+        let new_start = |end, limits: Limits| {
             start_kept(&segments, start, end, limits, self.time_for_age(limits.age_ms.unwrap_or(0)))
         };
-        kept(delivered, limits).max(kept(stored, for_sinks))
+        new_start(read_by_all, limits).max(new_start(read_by_tables, for_sinks))
     }
 }
