@@ -1,18 +1,18 @@
-//! Compares the columns that a view, a policy or the query of a sink was created with (its *bound* columns) with those
-//! that its inputs have now. This tells whether a migration has made the definition invalid, and how it must be printed
-//! to keep its meaning.
+//! Checks whether a view, a policy or the query of a sink still has its meaning after a migration of its tables, and
+//! prints it with the present names. A migration does not change the stored texts of these definitions.
 //!
-//! A migration of a table does not change the stored texts of these definitions. So what they read, whether they are
-//! still valid, and how they are shown depends on the whole catalog.
+//! Suppose that a view was created as `SELECT mail FROM users`. Its *scope*, which is stored with the text, records
+//! that `mail` was the column with the id 2. That is a *bound* column, and a `ColumnMatch` pairs it with a present one:
 //!
-//! The *scope* of a definition records its inputs, and their columns with the ids that survive renames. A `ColumnMatch`
-//! pairs those with the present columns. A column that has replaced a dropped one has that one's id among its
-//! `predecessors`. A *label* is a value of an enum in a *captured* table, which a source copies from a database.
+//! - If column 2 is now called `email`, the view stays valid, and `shown` prints (*spells*) it with that name.
+//! - If column 2 was dropped and a new column has replaced it, the new one has 2 among its `predecessors`, and the view
+//!   reads that one.
+//! - If column 2 is gone, `check_columns` fails. A policy in that state allows no row.
 //!
-//! `SqlCatalog` (in `catalog.rs`) has all SQL definitions at one moment, each as a parsed `CatalogItem`. The `uses` of
-//! an item are the names that it depends on, and `users` is the reverse. An item with a `future_name` is a materialized
-//! view that is being built to replace another. To *spell* a text is to print it with the present names. The *category*
-//! of a column is the family of its type, such as number or text.
+//! A definition also becomes invalid if it names a value (*label*) of an enum that the column has lost since. That
+//! happens only in *captured* tables, which a source copies from a database.
+//!
+//! The answers depend on other definitions, so these are methods of `SqlCatalog`, which has them all.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -74,6 +74,8 @@ impl SqlCatalog {
         let reads = |columns: ColumnMatch<'_>| {
             columns.pairs().any(|(bound, present)| bound.is_read && present.is_some_and(|own| own.ids.contains(&id)))
         };
+        // A view with a `future_name` is still being built to replace another one. `users` returns the definitions that
+        // depend on the table.
         let is_reader = |user: &&Arc<CatalogItem>| {
             user.future_name().is_none() && self.matches(user.scope()).any(|(name, own)| name == table && reads(own))
         };
@@ -108,6 +110,7 @@ impl SqlCatalog {
         self.check_columns(item)?;
         let mut is_unchanged = true;
         for (name, columns) in self.matches(item.scope()) {
+            // A *category* is a family of types, such as numbers or texts.
             columns.check_categories(&name)?;
             is_unchanged &= columns.is_unchanged();
         }

@@ -10,14 +10,14 @@
 //!
 //! A source that is behind sees the same result for both. So in both, a view of `amount` must end up reading `cents`.
 //!
-//! A column has two ids that survive renames: `id` in the SQL table, and `id_in_topic` in the `SchemaHistory` of the
-//! topic. That history lists the *versions* of the table, each with the names and ids that the columns had at one time.
+//! `CapturedTable` (in `captured_table.rs`) describes a SQL table that a source copies from a database. After a
+//! migration, its `follow` enters the new `columns`, and calls `find_successors`. Suppose that `amount` had the id 2,
+//! and `cents` the id 5. Column 2 is gone, and column 5 has its name, so 5 gets 2 as one of its `predecessors`. A
+//! dropped column without a successor waits in `dropped` for a later migration.
 //!
-//! `CapturedTable` (in `captured_table.rs`) is the stored description of a SQL table that a source copies from a
-//! database. `self` already has the new `columns`, and `dropped` has those that still wait for a successor. A successor
-//! lists the ids of the columns that it replaces as its `predecessors`. `upstream.name` is the name of a column in the
-//! database. If it is an enum, `find_lost_labels` and `keep_ranks` carry over what is known about its values and their
-//! order.
+//! In the second order, column 2 was last called `old_amount`, so its earlier names count too. They are in the
+//! `SchemaHistory` of the topic, which lists the *versions* of the table, each with the names and ids that the columns
+//! had at one time. The id of a column there is `id_in_topic`, which can differ from its `id` in the SQL table.
 
 use daybook_types::{ColumnId, SchemaHistory, TableVersion};
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,7 @@ impl CapturedTable {
             dropped.id_in_topic.take_if(|_| earlier.topic_id != self.topic_id);
             match dropped.successor(&self.columns, history, lacks_columns) {
                 Some(at) => {
+                    // For an enum, carry over which of its values are lost, and how they are ordered.
                     if let Some(predecessor) = &dropped.enum_column {
                         self.columns[at].find_lost_labels(predecessor);
                         self.columns[at].keep_ranks(predecessor);
