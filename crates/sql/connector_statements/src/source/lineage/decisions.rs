@@ -1,22 +1,16 @@
 //! Stops a source from capturing a table that could reveal hidden values, until the user has decided about it.
 //!
+//! A source (`DatabaseSource`) copies the tables of a database into topics. Its options can *withhold* a column: `mask`
+//! hides its values, and a column list omits the columns that it does not name. The `Lineage` of the source records
+//! where these columns are now, in one *entry* (`Followed`) for each affected table.
+//!
 //! Suppose that `users.email` is masked, and a new table `users_backup` with a column `email` appears. It can be a
-//! copy, so the source does not capture it: the table *waits*. The user decides by naming it in the option `tables`,
-//! `mask` or `exclude_tables`.
+//! copy, so it gets an entry with the `origin` `users`, the withheld column `email` and the kinship `Suspect`. The
+//! table then *waits*: it is not captured until the user names it in the option `tables`, `mask` or `exclude_tables`. A
+//! table also waits if it would publish rows that a `WHERE` condition or an exclusion hides, which `row_rules` detects.
 //!
-//! This file finds such tables, and writes the errors and warnings that say what is *withheld* (masked or omitted) and
-//! why.
-//!
-//! The `Lineage` of a source has an *entry* (`Followed`) for each table to which a mask or a column list applies. Its
-//! `origin` is the table that the options name, and its `columns` are the withheld ones. A waiting table has an entry
-//! with the kinship `Suspect`. `row_rules` follows the conditions and exclusions in the same way. A *scratch* table is
-//! the temporary copy that a migration tool makes, such as `_users_new`.
-//!
-//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
-//! `Lineage` (in `lineage.rs`). `names` says whether the option `tables` has the exact name of a table, and `matches`
-//! whether it selects the table in any way. `Lineage::of` returns the entries of a table, and `migrated` has the tables
-//! that a migration tool is known to copy. `TableFacts` describes a table as the catalog of the database has it. Its
-//! `id` is 0 if the database has no ids, and it `is_selected` if the source would capture it.
+//! After each read of the database's catalog, `find_suspects` looks for such tables. The connector asks
+//! `withholding_obstacle` whether it may capture a table, and gets the error that tells the user what to do.
 
 use daybook_text::quoted;
 
@@ -25,7 +19,7 @@ use crate::source::scratch_tables::{is_copy_of, is_scratch};
 use crate::source::{ColumnName, DatabaseSource, SqlError, TableName};
 
 impl Lineage {
-    /// Whether the table waits for a decision.
+    /// Whether the table waits for a decision. `id` is its id in the database, or 0 if the database has no ids.
     pub fn waits(&self, id: u32, table: &TableName) -> bool {
         self.of(id, table).any(Followed::waits)
             || self.row_rules.was_excluded(id, table)
@@ -33,7 +27,8 @@ impl Lineage {
             || self.row_rules.excluded_member(id).is_some()
     }
 
-    /// Whether the source has applied this mask. The column can have been renamed or dropped since.
+    /// Whether the source has applied this mask. The column can have been renamed or dropped since. An entry is for
+    /// masks if its column list, `listed`, is empty.
     pub(crate) fn has_mask(&self, mask: &ColumnName) -> bool {
         let mut entries = self.followed.iter().filter(|entry| entry.origin == mask.table && entry.listed.is_empty());
         entries.any(|entry| entry.columns.iter().any(|column| column.origin == mask.column))
@@ -58,7 +53,8 @@ impl Lineage {
             return;
         }
 
-        // A migration tool replaces a table by its scratch copy. That copy then looks new, but must not wait.
+        // A migration tool fills a *scratch* table, such as `_users_new`, and renames it to `users`. That table then
+        // looks new, but must not wait, so its name is recorded in `migrated`.
         for copy in tables.iter().filter(|table| is_scratch(&table.name)) {
             let original = tables.iter().find(|table| table.is_known && is_copy_of(&copy.name, &table.name));
             if let Some(original) = original.filter(|original| !self.waits(original.id, &original.name)) {
@@ -72,7 +68,8 @@ impl Lineage {
         }
     }
 
-    /// Lets a new table wait, if it has a column that can be a copy of a withheld one.
+    /// Lets a new table wait, if it has a column that can be a copy of a withheld one. That is not needed if the source
+    /// would not capture the table, if the user has decided, or if a mask or a column list already applies to it.
     pub(super) fn suspect(&mut self, source: &DatabaseSource, table: &TableFacts) {
         if !table.is_selected
             || source.has_decided(&table.name)
@@ -182,7 +179,8 @@ impl DatabaseSource {
         ))
     }
 
-    /// Describes what is withheld although the options do not name it.
+    /// Describes what is withheld although the options do not name it: a selected table that is named like a scratch
+    /// table, and the new columns of a table whose masked column has vanished, since one of them can be that column.
     pub fn withholding_warnings(&self, tables: &[TableFacts]) -> Vec<String> {
         let mut warnings = Vec::new();
         for table in tables {
@@ -212,6 +210,7 @@ impl DatabaseSource {
         is_scratch(table) && !self.has_decided(table)
     }
 
+    /// The `ALTER SOURCE` statement that sets `option` to the list of `items`, for a hint.
     fn statement_to_set(&self, option: &str, items: impl Iterator<Item = String>) -> String {
         let value = Vec::from_iter(items.filter(|item| !item.is_empty())).join(", ").replace('\'', "''");
         format!("ALTER SOURCE {} SET ({option} = '{value}');", quoted(&self.name))

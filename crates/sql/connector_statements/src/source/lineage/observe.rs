@@ -1,23 +1,16 @@
-//! Updates the *lineage* of a source, which records the tables and columns to which its masks and column lists apply
-//! now. The source calls [`Lineage::observe`] whenever it has read the catalog of its database.
+//! Makes the masks and column lists of a source follow the changes in its database. Both name columns that the source
+//! must *withhold*, by hiding their values or by omitting them. These names become outdated when a table or a column is
+//! renamed, so the source's `Lineage` has an *entry* (`Followed`) that says where the columns of each table are now.
 //!
-//! The update follows renamed and dropped tables and columns by their ids, and begins to follow the options that are
-//! new. It extends each mask to the partitions and children of its table, because rows move between them. A column that
-//! takes the name of a masked one is masked too.
+//! For example, the mask `users.email` creates an entry with the `origin` `users` and the id 0, which means that only
+//! the name is known. The catalog then shows that `users` has the id 16400, and `email` the number 3. If a later
+//! catalog calls these `people` and `contact`, the entry gets the `table` `people`, and its column the `name`
+//! `contact`. A copy of the entry stays with the name `users` and `is_gone`, so that the next table with that name is
+//! masked too.
 //!
-//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies:
-//!
-//! - `origin` is the table that the options name. `table` and `id` are the one to which the entry applies now. The id 0
-//!   means that only the name is known.
-//! - `listed` is the column list, and is empty for masks. `published` follows the listed columns.
-//! - `columns` are the *withheld* ones, which are masked or omitted. Each has its first name as `origin`.
-//! - An entry `is_gone` if its table was dropped or renamed. A table that takes the name inherits it.
-//! - An entry `waits` if its table is only suspected to be a copy. That table is not captured until the user decides.
-//!
-//! `Lineage` is defined in `lineage.rs`, and `followed` has its entries, oldest first. `moved_to` copies an entry for
-//! another table, and `add` inserts it or merges it with an existing one. The `number` of a column is PostgreSQL's
-//! attribute number. `row_rules` follows the conditions and exclusions, and `names` and `topics` decide which topic
-//! each table has. `DatabaseSource` has the options of the source.
+//! The source calls [`Lineage::observe`] whenever it has read the catalog. That also extends each entry to the
+//! partitions, children and parents of its table, because rows move between them. An entry that `waits` is not
+//! extended: its table is only suspected to be a copy, and is not captured until the user decides.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +41,8 @@ impl Lineage {
             self.follow_columns(&catalog);
         }
 
+        // The other parts of the lineage follow: the row conditions and exclusions, the suspected copies, and the topic
+        // of each table.
         self.row_rules.observe(source, &catalog);
         self.find_suspects(source, tables);
         self.forget_oldest();
@@ -81,7 +76,8 @@ impl Lineage {
         former_names.into_iter().for_each(|entry| _ = self.add(entry));
     }
 
-    /// Begins to follow new masks and column lists.
+    /// Creates the entries for new masks and column lists. All masks of a table share one entry, whose column list,
+    /// `listed`, is empty.
     fn bind_options(&mut self, source: &DatabaseSource) {
         let masks = source.mask.iter().map(|mask| (mask.table.clone(), &[][..], Some(&mask.column)));
         let lists = source.tables.iter().filter(|selection| !selection.columns.is_empty());
@@ -104,7 +100,8 @@ impl Lineage {
         }
     }
 
-    /// Gives each table the entries that are known only by its name.
+    /// Gives each table the entries that are known only by its name. An entry without an id is replaced by one with the
+    /// id. That of a dropped table is copied and remains, because the source can still read changes of that table.
     fn bind_names(&mut self, catalog: &Catalog<'_>) {
         let mut bound = Vec::new();
         self.followed.retain(|entry| {
@@ -156,13 +153,13 @@ impl Lineage {
     /// Limits the number of entries for tables that are gone.
     pub(super) fn forget_oldest(&mut self) {
         // The newest entry for a name in the options always remains.
-        let mut kept = 0;
+        let mut gone_count = 0;
         let mut names = BTreeSet::new();
         self.followed.reverse();
         self.followed.retain(|entry| {
             let is_origin = entry.table == entry.origin && names.insert((entry.origin.clone(), entry.listed.clone()));
-            kept += usize::from(entry.is_gone && !is_origin);
-            !entry.is_gone || is_origin || kept <= REMEMBERED_MAX
+            gone_count += usize::from(entry.is_gone && !is_origin);
+            !entry.is_gone || is_origin || gone_count <= REMEMBERED_MAX
         });
         self.followed.reverse();
     }
@@ -184,7 +181,8 @@ impl Followed {
         }
     }
 
-    /// Removes the masks that the options no longer have. A column that holds whole rows has no origin.
+    /// Removes the masks that the options no longer have. A column whose type is the row type of the masked table has
+    /// an empty `origin`, and stays withheld while that table has any mask.
     fn release(&mut self, source: &DatabaseSource) {
         let has_mask = |mask: &ColumnName, column: &FollowedColumn| {
             mask.table == self.origin && (mask.column == column.origin || column.origin.is_empty())
@@ -194,6 +192,7 @@ impl Followed {
         }
     }
 
+    /// Whether the entry is still needed: it masks a column, or the option `tables` still has its column list.
     pub(super) fn is_in_options(&self, source: &DatabaseSource) -> bool {
         if self.listed.is_empty() {
             return !self.columns.is_empty();
@@ -211,6 +210,7 @@ impl Followed {
         }
     }
 
+    /// Updates the withheld `columns`, and the listed ones in `published`, to the present columns of `table`.
     fn follow_columns(&mut self, table: &TableFacts) {
         // Columns are followed here only if the database has ids. Otherwise the catalog can be ahead of the changes
         // that the source reads, so `statements.rs` follows the statements that rename and drop them.
@@ -233,6 +233,8 @@ impl Followed {
         // A column that the database computes from a withheld one is withheld too.
         self.follow_generated(&table.generated);
 
+        // A column list omits each other column that is not in the key. It applies only to the table for which it was
+        // written (`Same`), and not to its relatives.
         let has_list = self.kinship == Kinship::Same && !self.listed.is_empty();
         for found in table.columns.iter().filter(|found| has_list && !found.is_key) {
             let is_listed = self.listed.contains(&found.name) || self.publishes(found.number, &found.name);

@@ -1,23 +1,16 @@
 //! Translates between the names in the options of a source and those that its database has now.
 //!
-//! The options keep the names with which they were written. If the masked column `users.email` is renamed to `contact`,
-//! the option still says `email`, and only the *lineage* of the running source knows the new name. That matters in two
-//! cases. A user who alters the source writes the present names. And a source that is created from a dump has no
-//! lineage, so the dump must have the present names.
+//! The options of a source keep the names with which they were written. Its *lineage* follows later renames: it has an
+//! *entry* (`Followed`) for each table with a mask or a column list, with the written names as `origin` and the present
+//! ones as `table` and `name`.
 //!
-//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies. It has the names in
-//! the options as `origin`, and the present ones as `table` and `name`. A selection has *moved* if its table was
-//! renamed. Its written name is *reused* if another table has taken it since.
+//! Suppose that a source has `tables = 'shop.users'` and `mask = 'shop.users.email'`. The table is then renamed to
+//! `people`, and the column to `contact`. The *selection* `shop.users`, one item of the option `tables`, has *moved* to
+//! `shop.people`. If another table is later called `users`, that name is *reused*, and the selection covers both.
 //!
-//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
-//! `Lineage` (in `lineage.rs`). A *selection* is one item of its option `tables`. `names` says whether one has the
-//! exact name of a table, `takes` whether the table is captured, and `moved_selections` pairs each written name with
-//! the present one.
-//!
-//! In an entry, `listed` is the column list, which is empty for masks, and `published` follows the listed columns.
-//! `columns` are *withheld*, which means masked or omitted. An entry `is_gone` if its table is, and `waits` (as a
-//! `Suspect`) if its table may be a copy of withheld values. `row_rules` follows conditions and exclusions, and an
-//! *alias* is another name that their table has got.
+//! A source that is created from a dump has no lineage. So the dump calls `with_present_names`, which here gives
+//! `tables = 'shop.people'` and `mask = 'shop.people.contact'`. `ALTER SOURCE` calls `altered_by_present_names`, so
+//! that the user can write `DROP TABLE shop.people`.
 
 use std::collections::BTreeSet;
 
@@ -108,11 +101,14 @@ impl DatabaseSource {
         let lists = self.existing_entries().filter(|entry| !entry.listed.is_empty()).map(|entry| &entry.table);
         let others = BTreeSet::from_iter(moved.chain(lists).chain(self.lineage.row_rules.filtered_aliases()));
         let waiting = self.waiting_tables();
+        // These are the captured tables (`takes`) whose exact name is not in the option yet (`names`).
         let others = others.into_iter().filter(|name| self.takes(name) && !self.names(name) && !waiting.contains(name));
         selections.extend(others.map(|name| self.present_selection(name)));
         selections
     }
 
+    /// The item of the option `tables` for `table`, with the present column names in its column list and its condition.
+    /// A listed column is left out if it was dropped, or if the entry withholds (`covers`) its name.
     fn present_selection(&self, table: &TableName) -> TableSelection {
         let written = self.selection(table).map_or(&[][..], |selection| &selection.columns);
         let has_list =
@@ -131,7 +127,8 @@ impl DatabaseSource {
         TableSelection { columns, filter, ..TableSelection::of(table.clone()) }
     }
 
-    /// A mask whose column no longer exists keeps its name.
+    /// The option `mask` with present names. One mask can become several, if it has spread to other captured tables or
+    /// columns. A mask whose column no longer exists keeps its name.
     fn present_masks(&self) -> BTreeSet<ColumnName> {
         let mut masks = BTreeSet::new();
         for mask in &self.mask {
@@ -148,14 +145,15 @@ impl DatabaseSource {
         masks
     }
 
-    /// The tables that this source does not capture until the user names them. A new source would capture them without
-    /// asking.
+    /// The tables that this source does not capture until the user names them, because they can be copies of hidden
+    /// values, or were excluded under another name. A new source would capture them without asking.
     fn waiting_tables(&self) -> BTreeSet<&TableName> {
         let suspects = self.lineage.followed.iter().filter(|entry| entry.waits() && !entry.is_gone);
         let waiting = suspects.map(|entry| &entry.table).chain(self.lineage.row_rules.excluded_aliases());
         waiting.filter(|name| self.takes(name) && !self.has_decided(name)).collect()
     }
 
+    /// The entries of the tables that still exist, except those that are only suspected to be copies.
     fn existing_entries(&self) -> impl Iterator<Item = &Followed> {
         self.lineage.followed.iter().filter(|entry| !entry.is_gone && entry.kinship != Kinship::Suspect)
     }

@@ -1,24 +1,19 @@
-//! Follows the tables whose rows a source must not publish, because of a `WHERE` condition or of the option
-//! `exclude_tables`. Such a condition or exclusion is called a *rule* here. A table that *waits for a decision* is not
-//! captured until the user names it in the options.
+//! Keeps rows hidden when their table is renamed or attached to another. A source (`DatabaseSource`), which copies a
+//! database into topics, hides rows by two kinds of *rule*: a `WHERE` condition in the option `tables`, and a pattern
+//! in `exclude_tables`. Both refer to tables by name.
 //!
-//! Both options refer to tables by name. After a rename, a pattern in the option `tables` could select all rows under the
-//! new name. So a condition continues to apply to its table, and a table that was excluded waits for a decision.
+//! Suppose that `tables` has `shop.*` and `shop.orders WHERE (total > 0)`, and `orders` is renamed to `sales`. The
+//! pattern would now select all its rows. So the rule, whose *origin* is `shop.orders`, records `shop.sales` as an
+//! *alias*, and `row_filter` returns the condition for that name too. A renamed table that was excluded instead *waits
+//! for a decision*: it is not captured until the user names it in the options.
 //!
 //! If a table with a condition is attached to a parent, its rows appear in that parent too. The condition could remove the
 //! other rows of the parent, so a parent without a condition of its own waits for a decision. Likewise, a captured
 //! table waits while an excluded table is its partition or child, or after the two have exchanged rows in MySQL.
 //!
-//! The *origin* of a condition is the table name for which the option `tables` has it. PostgreSQL has ids for its
-//! tables, so its rules follow the catalog (`observe`). MySQL has none, so its rules follow the statements that change
-//! names (`apply`), and each id is 0.
-//!
-//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
-//! `Lineage` (in `lineage.rs`). `RowRules` is a part of that lineage. `names` says whether the option `tables` has the
-//! exact name of a table, and `has_decided` whether that option, a mask or the outbox names it. `selected_as` is the
-//! earlier name by which a renamed table is selected. `Catalog` has the present tables of the database, and one
-//! `is_selected` if it is captured into a topic of its own. A `BoundCondition` ties the column names in a condition to
-//! the columns of one table, so that it survives their renames.
+//! `RowRules` is stored with the position of the source. PostgreSQL has ids for its tables, so its rules follow each
+//! read of the catalog (`observe`). MySQL has none, so its rules follow the statements that change names (`apply`), and
+//! each id is 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +113,7 @@ impl DatabaseSource {
         !self.excluded.is_empty()
     }
 
+    /// The condition that the option `tables` has for exactly this name.
     fn written_filter(&self, name: &TableName) -> Option<&String> {
         self.selection(name).filter(|_| self.names(name))?.filter.as_ref()
     }
@@ -180,6 +176,8 @@ impl RowRules {
         self.find_open_parents(catalog);
     }
 
+    /// Records for each condition the captured ancestors of its tables that have no condition, and so would publish the
+    /// hidden rows.
     fn find_open_parents(&mut self, catalog: &Catalog<'_>) {
         let conditions = Vec::from_iter(self.0.iter_mut().filter(|entry| matches!(entry.rule, Rule::Condition(_))));
         let filtered = BTreeSet::from_iter(conditions.iter().flat_map(|entry| entry.ids.iter().copied()));
@@ -198,6 +196,7 @@ impl RowRules {
         }
     }
 
+    /// Discards the ids, for a source that continues in another database, where they mean other tables.
     pub fn forget_ids(&mut self) {
         for entry in &mut self.0 {
             entry.ids.clear();
@@ -236,6 +235,8 @@ impl RowRules {
 }
 
 impl Rule {
+    /// Whether the rule, as it is written, applies to this name. An exclusion does not apply to a table whose exact
+    /// name is in the option `tables`.
     fn matches(&self, source: &DatabaseSource, table: &TableName) -> bool {
         match self {
             Self::Condition(origin) => origin == table,
@@ -265,12 +266,15 @@ impl FollowedRule {
         self.aliases.iter().filter(|alias| !alias.is_gone).map(|alias| &alias.name)
     }
 
+    /// Whether the rule applies to this name: as it is written, by an alias, or because the option `tables` still
+    /// selects the table by its earlier name, for which the condition was written.
     fn applies_to_name(&self, source: &DatabaseSource, table: &TableName) -> bool {
         let is_selected_by_rule =
             matches!(&self.rule, Rule::Condition(origin) if source.selected_as(table) == Some(origin));
         self.rule.matches(source, table) || self.has_alias(0, table) || is_selected_by_rule
     }
 
+    /// Updates `ids` and `members` to the tables in the catalog.
     fn follow_ids(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         for (id, table) in &catalog.by_id {
             if self.applies_to_name(source, &table.name) {
@@ -299,10 +303,13 @@ impl FollowedRule {
             }
         }
         for table in Vec::from_iter(self.ids.iter().filter_map(|id| catalog.by_id.get(id))) {
-            self.note_name(source, table.id, &table.name);
+            self.record_alias(source, table.id, &table.name);
         }
     }
 
+    /// Ties the column names in a condition to the columns of each of its tables (`BoundCondition`), so that it
+    /// survives their renames. A table that is new to the rule starts from the ties of the earlier table with its name,
+    /// or else from the last ones.
     fn follow_columns(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         let Rule::Condition(origin) = &self.rule else { return };
         let Some(text) = source.written_filter(origin) else { return };
@@ -321,6 +328,7 @@ impl FollowedRule {
         }
     }
 
+    /// Updates `contained_in`. The outbox, a table whose rows the source publishes as events, counts as captured.
     fn find_containing_tables(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
         let mut found = BTreeMap::new();
         for member in self.ids.iter().filter_map(|id| catalog.by_id.get(id)) {
@@ -336,25 +344,29 @@ impl FollowedRule {
 
     fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {
         match change {
-            NameChange::Exchange(one, other) if self.applies_to_name(source, one) => self.note_name(source, 0, other),
-            NameChange::Exchange(one, other) if self.applies_to_name(source, other) => self.note_name(source, 0, one),
+            NameChange::Exchange(one, other) if self.applies_to_name(source, one) => {
+                self.record_alias(source, 0, other)
+            }
+            NameChange::Exchange(one, other) if self.applies_to_name(source, other) => {
+                self.record_alias(source, 0, one)
+            }
             NameChange::Rename { from, to } => {
-                self.note_gone(|name| name == from);
+                self.mark_aliases_gone(|name| name == from);
                 if self.applies_to_name(source, from) || self.has_alias(0, to) {
-                    self.note_name(source, 0, to);
+                    self.record_alias(source, 0, to);
                 }
             }
             NameChange::Create { table, .. } | NameChange::CreateLike { table, .. } if self.has_alias(0, table) => {
-                self.note_name(source, 0, table);
+                self.record_alias(source, 0, table);
             }
-            NameChange::Drop(table) => self.note_gone(|name| name == table),
-            NameChange::DropSchema(schema) => self.note_gone(|name| name.schema == *schema),
+            NameChange::Drop(table) => self.mark_aliases_gone(|name| name == table),
+            NameChange::DropSchema(schema) => self.mark_aliases_gone(|name| name.schema == *schema),
             _ => {}
         }
     }
 
     /// Records the current name of a table to which the rule applies.
-    fn note_name(&mut self, source: &DatabaseSource, id: u32, name: &TableName) {
+    fn record_alias(&mut self, source: &DatabaseSource, id: u32, name: &TableName) {
         if self.rule.matches(source, name) || self.rule.is_overridden(source, name) {
             return;
         }
@@ -365,10 +377,11 @@ impl FollowedRule {
         }
     }
 
-    fn note_gone(&mut self, is_gone: impl Fn(&TableName) -> bool) {
+    fn mark_aliases_gone(&mut self, is_gone: impl Fn(&TableName) -> bool) {
         self.aliases.iter_mut().for_each(|alias| alias.is_gone |= is_gone(&alias.name));
     }
 
+    /// Keeps only the newest `REMEMBERED_MAX` of the aliases that no table has now.
     fn forget_oldest(&mut self) {
         let mut newer = self.aliases.iter().filter(|alias| alias.is_gone).count();
         self.aliases.retain(|alias| {

@@ -1,26 +1,19 @@
 //! Lets the masks and column lists of a source follow renames in a database whose tables and columns have no ids, such
 //! as MySQL.
 //!
-//! If the masked column `email` is renamed to `contact`, only the `ALTER TABLE` statement in the binlog shows that. The
-//! connector turns each such statement into a [`NameChange`], and [`Lineage::apply`] updates the *lineage*, which
-//! records where the hidden columns are now.
+//! A source *withholds* the columns that are masked, or that a column list omits. Its `Lineage` has an *entry*
+//! (`Followed`) with their present names for each affected table. Without ids, only the statements in the binlog show a
+//! rename. The connector turns each into a [`NameChange`], and calls [`Lineage::apply`] in the order of the binlog,
+//! exactly once. Where a method takes an id, this file passes 0.
 //!
-//! The statements must be applied in the order of the database's log, each exactly once.
+//! Suppose that `users.email` is masked. After `RENAME COLUMN email TO contact`, the entry of `users` withholds
+//! `contact`. `CREATE TABLE backup LIKE users` then gives `backup` a copy of that entry with the kinship `Suspect`.
+//! Such a table *waits*: it is not captured until the user names it in the options. The exception is a *scratch* table
+//! such as `_users_new`, which a migration tool fills and then renames to `users`. It gets the entries of its original,
+//! and does not wait.
 //!
-//! The lineage has an *entry* (`Followed`) for each table to which a mask or a column list applies. Its `columns` are
-//! *withheld*, which means masked or omitted, and `published` follows the columns of a list. Its `kinship` says whether
-//! the table is the `Same` that the options name, a `Relative` that has shared rows with it, or a `Suspect`. The last
-//! can be a copy, and *waits*: it is not captured until the user decides. The entry of a dropped table `is_gone`, and
-//! passes to the next table with that name.
-//!
-//! A migration tool fills a *scratch* table, such as `_users_new`, and renames it to `users`. That table gets the
-//! entries of its original, and does not wait.
-//!
-//! `Lineage` and `Followed` are defined in `lineage.rs`. `of` returns the entries of a table, `moved_to` copies an
-//! entry for another table, and `add` inserts or merges one. Their argument 0 is the id that such a database lacks. Two
-//! entries have the same *rule* if they come from the same masks or column list. `seen` has the hashes of the column
-//! names that the table had beside the withheld ones. The source also reads the present catalog, which can be ahead of
-//! these statements.
+//! The source also reads the present catalog, which can be ahead of these statements. A statement can therefore correct
+//! an earlier guess.
 
 use super::{ColumnFacts, Followed, GeneratedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::scratch_tables::{is_copy_of, is_scratch};
@@ -69,7 +62,7 @@ impl Lineage {
                 copies.into_iter().for_each(|entry| _ = self.add(entry));
             }
             NameChange::Create { table, columns } => {
-                self.note_existence(table);
+                self.revive_entries(table);
                 let column = |name: &String| ColumnFacts { name: name.clone(), ..ColumnFacts::default() };
                 let facts = TableFacts {
                     id: 0,
@@ -111,7 +104,7 @@ impl Lineage {
     /// Handles `CREATE TABLE table LIKE like`. The new table gets the entries of `like`. It waits, unless it is a
     /// scratch copy, already has entries of its own, or is named in the options.
     fn create_like(&mut self, source: &DatabaseSource, table: &TableName, like: &TableName) {
-        self.note_existence(table);
+        self.revive_entries(table);
         let is_migration = is_copy_of(table, like);
         let has_own = self.of(0, table).any(|entry| !entry.waits());
 
@@ -132,7 +125,7 @@ impl Lineage {
         }
         let moved = self.copies(from, to);
         self.drop_tables(|name| name == from);
-        self.note_existence(to);
+        self.revive_entries(to);
 
         // The source can have seen the new name in the catalog before it read this statement, and taken the table for a
         // suspect. It is now known to be the renamed one.
@@ -151,8 +144,8 @@ impl Lineage {
         }
     }
 
-    /// Marks the entries as gone. Those of waiting tables and scratch copies are removed, so that no later table
-    /// inherits them.
+    /// Marks the entries of the dropped tables as gone. The next table with such a name inherits them. Those of waiting
+    /// tables and scratch copies are removed instead.
     fn drop_tables(&mut self, is_dropped: impl Fn(&TableName) -> bool) {
         self.followed.retain_mut(|entry| {
             entry.is_gone |= is_dropped(&entry.table);
@@ -160,15 +153,18 @@ impl Lineage {
         });
     }
 
-    fn note_existence(&mut self, table: &TableName) {
+    /// Lets a table that has got this name inherit the entries that a dropped table has left with it.
+    fn revive_entries(&mut self, table: &TableName) {
         self.followed.iter_mut().filter(|entry| entry.table == *table).for_each(|entry| entry.is_gone = false);
     }
 
+    /// Copies of the entries of `from`, for the table `to`.
     fn copies(&self, from: &TableName, to: &TableName) -> Vec<Followed> {
         self.of(0, from).map(|entry| entry.moved_to(0, to)).collect()
     }
 
-    /// Adds an entry whose column names are newer than those that the name of its table remembers.
+    /// Adds `new`, in place of the entry that its table name has for the same masks or column list. The column names of
+    /// `new` win, but it also takes over the withheld columns that only the old entry has.
     fn replace(&mut self, mut new: Followed) {
         if let Some(at) = self.followed.iter().position(|old| old.table == new.table && old.has_rule_of(&new)) {
             let mut old = self.followed.remove(at);
@@ -185,8 +181,10 @@ impl Lineage {
 }
 
 impl Followed {
+    /// Applies the renames and drops of one statement to the withheld `columns`, and to the listed ones in `published`.
     fn change_columns(&mut self, changes: &[(String, Option<String>)]) {
         for (old, new) in changes {
+            // If a column has taken the first name of a withheld one, it must stay withheld under its new name.
             self.follow_reused_name(0, old);
 
             // If the catalog has shown the new name of a listed column before this statement, it was taken for a new column.
@@ -207,6 +205,8 @@ impl Followed {
             }
         }
 
+        // `seen` has the hashes of the names that the table had while all withheld columns were present. If one of
+        // those vanishes, each name outside `seen` is withheld. So these names must follow the renames too.
         let before = self.seen.clone();
         changes.iter().for_each(|(old, _)| _ = self.seen.remove(&name_hash(old)));
         let renamed = changes.iter().filter(|(old, _)| before.contains(&name_hash(old)));

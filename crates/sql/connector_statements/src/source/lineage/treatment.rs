@@ -1,20 +1,16 @@
 //! Decides for each column of a captured table whether a source publishes its values, masks them, or omits the column.
 //! The code that builds records asks only here.
 //!
-//! The answer comes from the *lineage* of the source, which records where the columns that the options name are after
-//! renames. A change in PostgreSQL's log has the column names of its own time, which the catalog may no longer have.
-//! Its columns are then matched by their positions. If dropped columns make a position ambiguous, all candidates are
-//! hidden.
+//! The options of a source (`DatabaseSource`) keep the column names with which they were written. Its `Lineage` follows
+//! later renames, in an *entry* (`Followed`) for each table with masks or a column list. The `columns` of an entry are
+//! *withheld*: omitted if it has a column list (`listed`), and otherwise masked. For example, the masked column `email`
+//! is renamed to `contact`. The entry then `covers` both names, and `treatments` gives `Publish, Mask` for the columns
+//! `id, contact`.
 //!
-//! The lineage has an *entry* (`Followed`) for each mask or column list that applies to a table. Its `columns` are
-//! *withheld*: masked if `listed` is empty, and otherwise omitted. Each has its first name as `origin`. A table's `id`
-//! and a column's `number` are PostgreSQL's oid and attribute number, or 0 if the database has none.
-//!
-//! `DatabaseSource` (in `source/database.rs`) has the parsed options of a source that copies a database, and its
-//! `Lineage` (in `lineage.rs`). `selection` returns the item of the option `tables` that selects a table, with its
-//! column list. `Lineage::of` returns the entries of a table. An entry `covers` the present and first names of its
-//! withheld columns, and `publishes` its listed ones. Its `members` are the partitions and children of its table, and
-//! its kinship is `Same` if that table is the one that the options name.
+//! A change in PostgreSQL's log has the column names of its own time, which the catalog may never have shown.
+//! `treatments_by_position` therefore matches its columns by their positions. If dropped columns make a position
+//! ambiguous, all candidates are hidden. A table's `id` and a column's `number` are PostgreSQL's oid and attribute
+//! number, or 0 if the database has none.
 
 use super::{Followed, FollowedColumn, Kinship, Lineage, TableFacts, is_same_name, name_hash};
 use crate::source::database::DEFAULT_TOPIC;
@@ -44,8 +40,8 @@ impl DatabaseSource {
         columns: &[(&str, bool)],
         numbers: &[u32],
     ) -> Vec<Treatment> {
-        // A column list applies only to the table that the options name, and not to its partitions or to other related
-        // tables, which can have more columns.
+        // A column list applies only to the table that the options name (`Same`), and not to its partitions (`members`)
+        // or to other related tables, which can have more columns.
         let has_list = |entry: &Followed| entry.kinship == Kinship::Same && !entry.members.contains(&id);
         let own_list = self.selection(table).map_or(&[][..], |selection| &selection.columns[..]);
         // The options first apply by name. Once an entry follows the column list, only that entry applies it, because a
@@ -65,6 +61,7 @@ impl DatabaseSource {
             let lacks_column = entry.missing(columns.iter().map(|(name, _)| *name)).is_some();
             for (at, (treatment, &(name, is_key))) in treatments.iter_mut().zip(columns).enumerate() {
                 let number = numbers.get(at).copied().filter(|_| entry.id == id).unwrap_or(0);
+                // `publishes` recognizes a listed column under its present name, or by its number.
                 let is_wanted = is_key || entry.publishes(number, name);
                 // PostgreSQL reserves this name for the system column that tells the children of a table apart.
                 let is_system_column = id != 0 && name == "tableoid";
@@ -133,6 +130,7 @@ impl Lineage {
         self.followed.iter().any(|entry| entry.covers(name))
     }
 
+    /// The withheld columns of the table `id` whose numbers are known, each with its entry.
     fn numbered(&self, id: u32) -> impl Iterator<Item = (&Followed, &FollowedColumn)> {
         let entries = self.followed.iter().filter(move |entry| entry.id == id);
         entries
@@ -142,6 +140,7 @@ impl Lineage {
 }
 
 impl FollowedColumn {
+    /// Whether `name` is the present name of this column, or the one that it had when it was first withheld.
     pub(super) fn has_had(&self, name: &str) -> bool {
         is_same_name(&self.name, name) || is_same_name(&self.origin, name)
     }
