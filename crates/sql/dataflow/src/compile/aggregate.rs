@@ -1,19 +1,15 @@
 //! Chooses the operator for `GROUP BY` and its aggregate calls.
 //!
-//! A call is *retractable* (`Linear`) if a removed row can be taken out of its result without reading the other rows,
-//! as with `count` and `sum`. `min`, `max` and a few others count too, because they keep their values sorted. If all
-//! calls of a node are retractable, it is updated row by row (`operator/aggregate.rs`). Otherwise all its rows are
-//! stored, and each changed group is computed again (`operator/recompute.rs`). Grouping sets become a union of one
-//! aggregate for each set.
+//! A materialized view must update its groups when an input row is added or removed. In `SELECT shop, sum(cents) FROM
+//! orders GROUP BY shop`, removing an order of 30 cents just subtracts 30. Such a call is *retractable*. So are `min`,
+//! `max` and a few others, which keep their values sorted. If all calls are retractable, the groups are updated row by
+//! row (`operator/aggregate.rs`). Otherwise, as with `string_agg`, all input rows are stored, and each changed group is
+//! computed again (`operator/recompute.rs`).
 //!
-//! Each method of `Compiler` adds operators to `self.nodes`, and returns the index of the last one. `input` is such an
-//! index too. A node has a `key`, which are the columns that identify its rows, and a *lineage*, a hash of what its
-//! rows mean. A restarted view recognizes its stored state by that hash, so it must cover all that affects the state.
-//! `self.cache(name)` opens a stored table for the operator that is added next.
-//!
-//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
-//! `self.nodes`, that compute the changes of the result from the changes of the inputs. A *codec* encodes rows as
-//! bytes, and a `Digest` is a hash.
+//! These are methods of `Compiler` (in `compile.rs`), which turns the plan of a materialized view into a list of
+//! operators, `self.nodes`. Each operator computes the changes of its output from those of its inputs, and is
+//! identified by its index in that list. It calls `aggregate` for each aggregate node, after it has compiled the
+//! `input`.
 
 use std::sync::Arc;
 
@@ -32,6 +28,7 @@ use crate::operator::aggregate::{Aggregate as AggregateOperator, Call, Extreme, 
 use crate::{CompileError, batch_plan};
 
 impl Compiler<'_> {
+    /// Adds the operator for `aggregate`, and returns its index. The grouping columns are the `key` of its rows.
     pub(super) fn aggregate(&mut self, aggregate: &Aggregate, input: usize) -> Result<usize, CompileError> {
         if let [Expr::GroupingSet(sets)] = &aggregate.group_expr[..] {
             return self.grouping_sets(aggregate, sets, input);
@@ -39,26 +36,30 @@ impl Compiler<'_> {
         let schema = aggregate.input.schema();
         let groups = grouping_set_to_exprlist(&aggregate.group_expr)?.into_iter().cloned().collect::<Vec<_>>();
         let key = Some((0..groups.len()).collect());
-        let calls =
-            aggregate.aggr_expr.iter().map(|call| linear(call, schema)).collect::<Result<Option<Vec<_>>, _>>()?;
+        let calls = aggregate
+            .aggr_expr
+            .iter()
+            .map(|call| retractable_call(call, schema))
+            .collect::<Result<Option<Vec<_>>, _>>()?;
         let mut detail = list(&aggregate.aggr_expr);
         if !groups.is_empty() {
             detail = format!("{detail} GROUP BY {}", list(&groups)).trim_start().to_owned();
         }
-        let Some(linear_calls) = calls else {
+        let Some(retractable_calls) = calls else {
             let leaf = Arc::new(batch_plan::leaf(Arc::clone(schema)));
             let node = Aggregate::try_new(leaf, aggregate.group_expr.clone(), aggregate.aggr_expr.clone())?;
             let about = NodeDescription::new("AggregateByGroup", detail);
             return self.recompute(&LogicalPlan::Aggregate(node), schema, &groups, input, key, about);
         };
 
-        // The input rows are not stored, so the lineage includes only the columns that the calls and the keys use.
+        // A restarted view recognizes its stored state by the *lineage*, a hash of all that affects that state. The
+        // input rows are not stored, so it includes only the columns that the calls and the keys use.
         let output = Arc::clone(aggregate.schema.inner());
         let of_input = &self.nodes[input].lineage;
         // If the input never retracts a row, the operator stores its state in another layout.
         let append_only = self.has_append_layout(&aggregate.input, input);
         let mut parts = of_input.expressions(groups.iter().chain(&aggregate.aggr_expr), schema)?;
-        parts.extend(linear_calls.iter().map(|call| Digest::new(format!("{:?}", call.kind), [])));
+        parts.extend(retractable_calls.iter().map(|call| Digest::new(format!("{:?}", call.kind), [])));
         parts.push(of_input.rows);
         let lineage = Lineage::of_operator(Digest::new(format!("aggregate {append_only}"), parts), &output);
 
@@ -68,7 +69,7 @@ impl Compiler<'_> {
         // percentile or a distinct count, and a *fold* is a user-defined aggregate. `Kind` gets their index as `at`.
         let mut extremes = Vec::new();
         let mut folds = Vec::new();
-        let calls = linear_calls
+        let calls = retractable_calls
             .into_iter()
             .map(|call| match Fold::of(&call.function.func) {
                 Some(fold) => self.fold(fold, call.function, aggregate, input, &mut folds),
@@ -91,8 +92,15 @@ impl Compiler<'_> {
         Ok(self.add(operator, vec![input], output, key, lineage, NodeDescription::new(name, detail)))
     }
 
-    fn call(&self, call: Linear<'_>, schema: &DFSchemaRef, extremes: &mut Vec<Extreme>) -> Result<Call, CompileError> {
-        let Linear { function, mut kind, arguments } = call;
+    /// Compiles a built-in call. If it needs its values in sorted order, this opens a stored table for them (`cache`),
+    /// and adds it to `extremes`.
+    fn call(
+        &self,
+        call: RetractableCall<'_>,
+        schema: &DFSchemaRef,
+        extremes: &mut Vec<Extreme>,
+    ) -> Result<Call, CompileError> {
+        let RetractableCall { function, mut kind, arguments } = call;
         let filter = function.params.filter.as_ref();
         if let Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at } = &mut kind {
             *at = extremes.len();
@@ -122,7 +130,7 @@ impl Compiler<'_> {
     ) -> Result<usize, CompileError> {
         let columns = sets.distinct_expr().into_iter().cloned().collect::<Vec<_>>();
         let output = Arc::clone(aggregate.schema.inner());
-        let sets = masks(sets, &columns);
+        let sets = missing_columns(sets, &columns);
         let mut inputs = Vec::new();
         for (at, set) in sets.iter().enumerate() {
             let groups = columns.iter().zip(set).filter(|(_, missing)| !**missing).map(|(column, _)| column.clone());
@@ -169,7 +177,7 @@ impl Compiler<'_> {
 }
 
 /// For each set in order, which columns are missing from it.
-fn masks(sets: &GroupingSet, columns: &[Expr]) -> Vec<Vec<bool>> {
+fn missing_columns(sets: &GroupingSet, columns: &[Expr]) -> Vec<Vec<bool>> {
     let missing = |set: &[Expr]| columns.iter().map(|column| !set.contains(column)).collect::<Vec<_>>();
     match sets {
         GroupingSet::GroupingSets(sets) => sets.iter().map(|set| missing(set)).collect(),
@@ -182,7 +190,7 @@ fn masks(sets: &GroupingSet, columns: &[Expr]) -> Vec<Vec<bool>> {
 }
 
 /// An aggregate call that supports retraction.
-struct Linear<'a> {
+struct RetractableCall<'a> {
     function: &'a AggregateFunction,
     kind: Kind,
     arguments: Vec<Expr>,
@@ -190,9 +198,9 @@ struct Linear<'a> {
 
 /// Determines how to retract a call from its function, argument type and result type. Returns `None` if it is not
 /// retractable.
-fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, CompileError> {
+fn retractable_call<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<RetractableCall<'a>>, CompileError> {
     let function = match call {
-        Expr::Alias(alias) => return linear(&alias.expr, schema),
+        Expr::Alias(alias) => return retractable_call(&alias.expr, schema),
         Expr::AggregateFunction(function) => function,
         _ => return Ok(None),
     };
@@ -239,7 +247,7 @@ fn linear<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Linear<'a>>, C
         }
         _ => return Ok(None),
     };
-    Ok(Some(Linear { function, kind, arguments }))
+    Ok(Some(RetractableCall { function, kind, arguments }))
 }
 
 /// The integer expression that was cast to a float for averaging.

@@ -1,19 +1,14 @@
-//! Compiles a join of the plan, of any type, to an incremental operator.
+//! Compiles a join in a materialized view. When a row of one side changes, the operator must find its partners, so it
+//! stores the rows of both sides by their join keys.
 //!
-//! There are three. `NOT IN` has its own, because of its rules for NULL. A join with a condition on times, or an inner
-//! join of append-only inputs, keeps its rows sorted (`compile/join/sorted.rs`). Any other join keeps the rows of both
-//! sides grouped by its keys (`operator/join.rs`). The part of the condition that is not an equality of keys is called
-//! the *residual*.
+//! In `a JOIN b ON a.id = b.id AND a.price < b.price`, the keys are `a.id` and `b.id`. The rest of the condition is the
+//! *residual*, which is tested for each pair with equal keys. This join gets the ordinary operator
+//! (`operator/join.rs`). A join with a condition on times, or an inner join of append-only inputs, instead keeps its
+//! rows sorted (`compile/join/sorted.rs`). `NOT IN` has a third operator, because of its rules for NULL.
 //!
-//! The methods return the index of the new operator in `self.nodes`. Each node also gets a `key`, the columns that
-//! identify its rows, and a *lineage*, a hash of what its rows mean. A restarted view recognizes its stored state by
-//! that hash, so the words that are hashed here are a part of the disk format.
-//!
-//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
-//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `plan` compiles an input, `add`
-//! appends an operator, and `cache` opens a stored table for the next one. A `Side` has the keys and the stored rows of
-//! one input, with the *codecs* that encode them as bytes. If it is `counted_only`, it stores just the number of rows
-//! for each key.
+//! These are methods of `Compiler` (in `compile.rs`), which turns the plan of a materialized view into a list of
+//! operators, `self.nodes`. Each operator computes the changes of its output from those of its inputs, and is
+//! identified by its index in that list. It calls `join` for each join node.
 
 mod sorted;
 
@@ -30,6 +25,7 @@ use crate::operator::join::{Join as JoinOperator, Residual, Side, SideOutput};
 use crate::operator::not_in::NotIn;
 
 impl Compiler<'_> {
+    /// Compiles both inputs and the join, and returns the index of its operator. `null_aware` marks `NOT IN`.
     pub(super) fn join(&mut self, join: &Join) -> Result<usize, CompileError> {
         let left = self.plan(&join.left)?;
         let right = self.plan(&join.right)?;
@@ -73,6 +69,9 @@ impl Compiler<'_> {
         Ok(self.add(operator, vec![left, right], output, key, lineage, about))
     }
 
+    /// Describes one input of the operator, and opens the stored table `name` for its rows. The codecs encode keys and
+    /// rows as bytes. `keep` says which rows are output without a partner's columns. With `counted_only`, just the
+    /// number of rows for each key is stored.
     fn side(
         &self,
         name: &str,
@@ -129,6 +128,8 @@ impl Compiler<'_> {
         Ok(())
     }
 
+    /// The *lineage* of the join: a hash of what its rows mean, by which a restarted view recognizes its stored state.
+    /// The words that are hashed here are therefore a part of the disk format.
     fn join_lineage(&self, join: &Join, left: usize, right: usize) -> Result<Lineage, CompileError> {
         let of_left = &self.nodes[left].lineage;
         let of_right = &self.nodes[right].lineage;
@@ -148,6 +149,8 @@ impl Compiler<'_> {
         Ok(self.lineage(words, conditions, &[left, right], join.schema.inner()))
     }
 
+    /// The output columns that identify a row of the result, if they are known. These are not the keys of the
+    /// condition.
     fn join_key(&self, join: &Join, left: usize, right: usize) -> Option<Vec<usize>> {
         let left_key = self.nodes[left].key.clone();
         let right_key = self.nodes[right].key.clone();

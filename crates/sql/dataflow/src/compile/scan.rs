@@ -1,18 +1,14 @@
-//! Compiles the table scans of a plan to *sources*, the operators through which changes enter a dataflow.
+//! Compiles the table scans of a materialized view to *sources*, the operators through which the changes of tables
+//! enter.
 //!
-//! A query can scan a table several times, as in a self-join. All these scans share one source, so that the caller
-//! passes each change once, and a keyed table is stored once. The source provides every column that any scan needs.
-//! Each scan then becomes its own filters and projection over it.
+//! A query can scan a table several times. If a self-join reads `id, name` of `staff` on one side and `boss` on the
+//! other, both scans share one source with all three columns. The view then passes each change only once. Each scan
+//! becomes its own filters and projection over that source.
 //!
-//! A source is *keyed* if its input says only "this key now has this row", as a topic does. It then stores the last row
-//! of each key, so that it can retract that row. Each node also has a *finality*, which says which of its rows can no
-//! longer change, and a *lineage*, the hash by which a restarted view recognizes its stored state.
-//!
-//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
-//! `self.nodes`, that compute the changes of the result from the changes of the inputs. Its field `sources` describes
-//! the table that a scan reads, and `scanned` has the node of each source. `cache` opens a stored table for the next
-//! operator. `stateful` lists the operators with state, whose lineages together form the *fingerprint* that must match
-//! the stored state. The `key` of a node has the columns that identify its rows.
+//! These are methods of `Compiler` (in `compile.rs`), which turns the plan of a materialized view into a list of
+//! operators, `self.nodes`. Each operator computes the changes of its output from those of its inputs, and is
+//! identified by its index in that list. It first calls `sources` for the whole plan, and later `scan` for each scan.
+//! The closure in its field `sources` describes the table that a scan reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,10 +59,13 @@ impl Compiler<'_> {
         found.into_iter().try_for_each(|scanned| self.source(scanned))
     }
 
+    /// Adds the source of one table. A table is *keyed* if its changes say only "this key now has this row". Its source
+    /// then stores the last row of each key, so that it can retract that row.
     fn source(&mut self, ScannedTable { source, scan, columns }: ScannedTable) -> Result<(), CompileError> {
         let columns = columns.into_iter().collect::<Vec<_>>();
         let schema =
             Arc::new(scan.source.schema().project(&columns).map_err(datafusion::error::DataFusionError::from)?);
+        // The *lineage* is a hash of what the rows mean, by which a restarted view recognizes its stored state.
         let table = Digest::new(format!("source {}", source.id.0), []);
         let named =
             schema.fields().iter().map(|field| Digest::new(field.name(), [table, Digest::of_type(field.data_type())]));
@@ -75,13 +74,16 @@ impl Compiler<'_> {
         let kind = if source.keyed {
             let deletions = Deletions(Sorted::new(self.cache("deletions")?));
             let rows = Box::new(LastRows::new(self.cache("rows")?, deletions));
-            // A source is not added by `Self::add`, so it must register its state for the fingerprint itself.
+            // The stored state must match a hash of all entries in `stateful`. `Self::add` makes those of other
+            // operators.
             self.stateful.push((self.table_number(), lineage.stored(&schema)));
             SourceKind::Keyed { codec: codec(&schema)?, rows }
         } else {
             SourceKind::Changes
         };
 
+        // The table also says which columns identify a row (`key`), and which rows can no longer change (`finality`).
+        // Both are translated to the columns that are read.
         let index_of = |column: &usize| columns.iter().position(|other| other == column);
         let key = source.key.and_then(|key| key.iter().map(index_of).collect());
         let finality = source.finality.select(columns.iter().copied().map(Some));
@@ -111,6 +113,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
+    /// Adds the filters and the projection of `scan` above its source, and returns the index of the last operator.
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<usize, CompileError> {
         if scan.fetch.is_some() {
             return Err(CompileError::unsupported(&scan.table_name, "a limit was pushed into its scan"));
@@ -120,12 +123,13 @@ impl Compiler<'_> {
         let NodeOperator::Source(source) = &self.nodes[node].operator else {
             return Err(CompileError::UnknownTable { table: scan.table_name.to_string() });
         };
-        let kept = source.columns.clone();
+        let source_columns = source.columns.clone();
 
         // Filters may refer to columns that the scan does not output.
         let mut input = node;
         if !scan.filters.is_empty() {
-            let columns = kept.iter().map(|column| scan.source.schema().field(*column).clone()).collect::<Vec<_>>();
+            let columns =
+                source_columns.iter().map(|column| scan.source.schema().field(*column).clone()).collect::<Vec<_>>();
             let schema = datafusion::common::DFSchema::try_from_qualified_schema(
                 scan.table_name.clone(),
                 &datafusion::arrow::datatypes::Schema::new(columns),
@@ -137,7 +141,8 @@ impl Compiler<'_> {
 
         let wanted = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
         let column = |column: &usize| {
-            let index = kept.iter().position(|other| other == column).expect("the source has what its scans want");
+            let index =
+                source_columns.iter().position(|other| other == column).expect("the source has what its scans want");
             Arc::new(Column::new(scan.source.schema().field(*column).name(), index)) as Arc<dyn PhysicalExpr>
         };
         let expressions = wanted.iter().map(column).collect::<Vec<_>>();

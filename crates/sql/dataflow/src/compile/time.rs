@@ -1,23 +1,19 @@
 //! Compiles the parts of a plan that depend on the clock or on watermarks.
 //!
-//! - A filter that compares with `now()`, or that `EMIT ON WINDOW CLOSE` has added, becomes a `TimeFilter`.
-//! - The window calls that the table function `SESSION` has made become a `Sessions` operator.
-//! - An aggregate, a join or a window function whose key includes a time with a watermark gets a `Closing`. It deletes
-//!   the state of a key when the watermark has passed it, because no later row can have that key.
+//! A *watermark* is the time before which a table expects no more rows. In `GROUP BY window_end`, the group of 10:01
+//! cannot change once the watermark has passed 10:01. Its window is then *closed*: its state can be deleted, while its
+//! row stays in the result. The `finality` of an operator says which of its columns have a watermark.
 //!
-//! A *watermark* is the time before which a table expects no more rows. The watermark of each column comes from the
-//! *finality* of the input, which says which of its rows can no longer change. For example, in `GROUP BY window_end`,
-//! the group of 10:01 is deleted when the watermark passes 10:01. Its row stays in the result.
+//! So an aggregate, a join or a window function whose key includes such a time gets a `Closing`, which lists its keys
+//! by time (`DueKeys`) and deletes their state. A view with `EMIT ON WINDOW CLOSE` also outputs a row only after its
+//! window has closed. The planner expresses that as a `TimeCondition` in a filter, which becomes a `TimeFilter` here,
+//! as a comparison with `now()` does. The window calls that the table function `SESSION` has made become a `Sessions`
+//! operator.
 //!
-//! `input` and the results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node
-//! is a hash of its kind, its inputs and its `parameters`. A restarted view uses its stored state only if these hashes
-//! are unchanged, so they must cover all that affects the state.
-//!
-//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
-//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `add` appends an operator, and
-//! `cache` opens a stored table for the next one. `EMIT ON WINDOW CLOSE` makes a view output a row only when the
-//! watermark has passed its window. The planner expresses that as a call of a `TimeCondition` in a filter. `DueKeys` is
-//! stored state that lists keys by the time at which they are due.
+//! These are methods of `Compiler` (in `compile.rs`), which turns the plan of a materialized view into a list of
+//! operators, `self.nodes`. Each operator computes the changes of its output from those of its inputs, and is
+//! identified by its index in that list. It calls them for each filter, window, aggregate and join. They hash all that
+//! affects the state of an operator into its *lineage*, by which a restarted view recognizes that state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +74,7 @@ impl Compiler<'_> {
         let mut on_clock = Vec::new();
         for term in timed {
             match TimeCondition::of(&term) {
-                Some((condition, times)) => input = self.final_filter(&term, condition, times, schema, input)?,
+                Some((condition, times)) => input = self.window_close_filter(&term, condition, times, schema, input)?,
                 None => on_clock.push(term),
             }
         }
@@ -90,7 +86,7 @@ impl Compiler<'_> {
     }
 
     /// Compiles `term`, a filter of `EMIT ON WINDOW CLOSE` that calls `condition` with `times`.
-    fn final_filter(
+    fn window_close_filter(
         &mut self,
         term: &Expr,
         condition: &TimeCondition,
@@ -129,6 +125,8 @@ impl Compiler<'_> {
         Ok(node)
     }
 
+    /// Adds the operator that gives each row the start or the end of its *session*: a series of rows with the same
+    /// keys, which ends at a pause of `gap_us`.
     fn sessions(
         &mut self,
         window: &Window,

@@ -5,11 +5,13 @@
 //! DataFusion then computes each changed partition again, which is correct for every function, but slow for large
 //! partitions.
 //!
-//! `Compiler` (in `compile.rs`) turns the plan of a materialized view into a *dataflow*: a list of operators,
-//! `self.nodes`, that compute the changes of the result from the changes of the inputs. `input` and the result are
-//! indexes into that list. `recompute` adds an operator that stores its input by some keys, and runs a DataFusion plan
-//! over the rows of each changed key. In that plan, `batch_plan::leaf` stands for those rows. The `key` of a node has
-//! the columns that identify its rows.
+//! For example, one new row changes `sum(x) OVER (PARTITION BY shop)` for all rows of its shop. So `recompute` adds an
+//! operator that stores its input by `shop`, and runs the window over the rows of each changed shop. In the plan that
+//! it runs, `batch_plan::leaf` stands for those rows.
+//!
+//! These are methods of `Compiler` (in `compile.rs`), which turns the plan of a materialized view into a list of
+//! operators, `self.nodes`. Each operator computes the changes of its output from those of its inputs, and is
+//! identified by its index in that list. It calls `window` for a window node, after it has compiled the `input`.
 
 mod neighbors;
 
@@ -45,7 +47,9 @@ impl Compiler<'_> {
     }
 }
 
-/// The arguments of the window calls of `node` that give each row a list of the values of its partition by `keys`.
+/// Finds the calls such as `array_agg(x) OVER (PARTITION BY shop)`, in which each row collects values from its whole
+/// partition by `keys`, and returns their arguments. Their output grows with the square of the number of rows, so the
+/// operator uses these to reserve memory before it runs.
 pub(super) fn collected_values(node: &LogicalPlan, keys: &[Expr]) -> Vec<Expr> {
     let LogicalPlan::Window(window) = node else { return Vec::new() };
     let collects = |call: &&WindowFunction| {
@@ -59,6 +63,7 @@ pub(super) fn collected_values(node: &LogicalPlan, keys: &[Expr]) -> Vec<Expr> {
     window.window_expr.iter().filter_map(call).filter(collects).flat_map(|call| call.params.args.clone()).collect()
 }
 
+/// The window call that `expression` is, under any aliases.
 pub(super) fn call(expression: &Expr) -> Option<&WindowFunction> {
     match expression {
         Expr::WindowFunction(call) => Some(call),
