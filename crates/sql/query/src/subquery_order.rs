@@ -5,10 +5,11 @@
 //! order. The sort keys are therefore passed up as additional columns to each node that depends on the order, and that
 //! node sorts by them.
 //!
-//! The elements of `unnest`, the rows of `VALUES` and the branches of `UNION ALL` have an order without any sort. The
-//! argument `elements` says how many of those also get sort keys. From `None` over `OfOneRow` and `Numbered` to `All`,
-//! each level includes more. A query needs few, because it reads such rows in their order. A materialized view keeps no
-//! order, and needs all.
+//! The elements of `unnest`, the rows of `VALUES` and the branches of `UNION ALL` have an order without any sort. Their
+//! positions can become sort keys too, and the argument `elements` says where that is needed. A query reads such rows
+//! in their order, so `OfOneRow` covers only a function in `FROM` and `VALUES`. `Numbered` covers all rows of a query
+//! that then pass through a join or a sort, and numbers those without a position. A materialized view keeps no order,
+//! and needs `All`.
 
 mod append;
 mod branches;
@@ -140,6 +141,7 @@ fn with_order(node: &LogicalPlan, elements: Elements) -> Result<Option<LogicalPl
     }
 }
 
+/// Whether the result of an aggregate or window call depends on the order of its rows, although it has no `ORDER BY`.
 fn needs_order(call: &Expr) -> bool {
     match call {
         Expr::AggregateFunction(call) => {
@@ -158,6 +160,7 @@ fn needs_order(call: &Expr) -> bool {
     }
 }
 
+/// Gives `call` the order `keys` if it needs one. It keeps its column name.
 fn ordered(call: &Expr, keys: &[SortExpr]) -> Expr {
     let mut ordered = call.clone();
     match &mut ordered {

@@ -247,6 +247,8 @@ impl<'a> Calls<'a> {
         checked_operator("divided", xy, sqrt(nullif(xx, lit(0.0_f64)) * nullif(yy, lit(0.0_f64))), &Float64)
     }
 
+    /// Adds `call` to the node under the name `column`, unless the node already has it. Returns the column of its
+    /// result.
     fn part(&mut self, call: Expr, column: &Column) -> Expr {
         // The optimizer would move a repeated window call into a projection, which cannot compute it.
         let is_same = |part: &&Expr| **part == call || matches!(part, Expr::Alias(alias) if *alias.expr == call);
@@ -294,6 +296,8 @@ fn with_function(call: &Expr, function: Arc<AggregateUDF>) -> Expr {
     call
 }
 
+/// Refuses the offsets and frames that DataFusion cannot compute, and replaces the sort and partition keys by forms
+/// that compare as in PostgreSQL.
 fn window_call(call: &mut WindowFunction, schema: &DFSchema) -> Result<()> {
     let params = &mut call.params;
     match (call.fun.name(), params.args.get(1)) {

@@ -1,20 +1,15 @@
-//! Gives ranges, `hstore`, network addresses and vectors their own operators, and refuses all others. Sources capture
-//! these types from PostgreSQL. Daybook stores their values as text, with an *annotation* in the metadata of the field
-//! that names the type. Without this pass, they would silently be treated as texts.
+//! Gives ranges, `hstore`, network addresses and vectors their own operators, and refuses all others. Sources *capture*
+//! these types from PostgreSQL. Daybook stores their values as text, with an *annotation* (a `Comparison`) in the
+//! metadata of the field that names the type. `of` reads it from an expression, `marked` adds it, and `plain` converts
+//! a value to ordinary text.
 //!
-//! DataFusion's planner sees only text, and often loses the annotation of the type. So it can plan
-//! `coalesce(attributes, '') -> 'plan'` as an operator of JSON. Here each operand has its final type, and the expression
-//! becomes the operator of `hstore`. The file `captured_types` of `daybook_function` lists what each type allows.
+//! DataFusion's planner sees only text. For an `hstore` column, it can plan `coalesce(attributes, '') -> 'plan'` as the
+//! JSON function `jsonb_get`. This file parses `''` as an `hstore` (`read_as`), and replaces the call by the operator
+//! `->` of `hstore`. It refuses `attributes LIKE 'a%'`, which would silently match the stored text.
 //!
-//! The annotation is a `Comparison`, which `of` reads from an expression. It is `Typed` for the types above, and also
-//! describes enums, `citext` and others. `marked` gives a value the annotation, `plain` converts it to ordinary text,
-//! and `read_as` parses a text as a value of the type.
-//!
-//! This file extends `Typing` (in `typing.rs`), the pass that rebuilds a plan with PostgreSQL's types. It uses only its
-//! `time_zone`. A comparison is `Unordered` for a type that Daybook does not know, and which can only be tested for
-//! equality. `overloaded` returns a function that has a table of signatures, `parameter_types` chooses one of them for
-//! a call, and `bind` records that choice. `ComparedText` has the calls that turn a value into a `Key` for comparing,
-//! or into a `Sortable` form from which `OfSortable` recovers it.
+//! `Typing` (in `typing.rs`), the pass that rebuilds a plan with PostgreSQL's types, calls `captured_operation` for
+//! each expression whose operands have their final types. The file `captured_types` of `daybook_function` lists the
+//! signatures that each type allows.
 
 use std::iter::once;
 use std::mem::take;
@@ -86,9 +81,10 @@ impl Typing {
             check_operands(expr, schema)?;
             self.read_operands(expr, schema)?;
         }
-        choice(expr, schema)
+        comparing_function(expr, schema)
     }
 
+    /// Rewrites a cast to an annotated type, or an operator or a function of a captured type. `None` for anything else.
     fn own_operation(&self, expr: &mut Expr, schema: &DFSchema) -> Result<Option<Expr>> {
         match expr {
             Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
@@ -106,6 +102,8 @@ impl Typing {
         }
     }
 
+    /// Rewrites a call of a function for captured types. `parameter_types` chooses its signature, and returns the types
+    /// of the parameters and of the result.
     fn own_call(&self, call: &mut ScalarFunction, schema: &DFSchema) -> Result<Option<Expr>> {
         if matches!(call.name(), "lower" | "upper") {
             return self.bound(call, schema);
@@ -128,7 +126,7 @@ impl Typing {
         {
             return Err(missing_operator(symbol, &call.args, schema));
         }
-        self.bound_call(call.clone(), schema).map(Some)
+        self.resolve_overload(call.clone(), schema).map(Some)
     }
 
     /// `lower` or `upper`, which return a bound of a range, but change the case of a text.
@@ -150,11 +148,12 @@ impl Typing {
     }
 
     fn call(&self, name: &'static str, arguments: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
-        self.bound_call(ScalarFunction::new_udf(overloaded(name, &self.time_zone).into(), arguments), schema)
+        self.resolve_overload(ScalarFunction::new_udf(overloaded(name, &self.time_zone).into(), arguments), schema)
     }
 
-    /// Converts the arguments of a function that has a signature, and annotates its result.
-    fn bound_call(&self, mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
+    /// Chooses the signature of `call`, converts the arguments to it, records the choice (`bind`), and annotates the
+    /// result. Fails if an argument has an annotated type that the parameter does not accept.
+    fn resolve_overload(&self, mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
         let (wanted, result) = parameter_types(&call, schema)?.unwrap_or((Vec::new(), Type::Null));
         let name = call.name().to_owned();
         for (value, wanted) in call.args.iter_mut().zip(wanted) {
@@ -171,7 +170,7 @@ impl Typing {
         Ok(marked(Expr::ScalarFunction(call), comparison))
     }
 
-    /// `data_type` is `text` or an array of it.
+    /// Casts `value` to the annotated type `to`. `data_type` is its Arrow type, which is `text` or an array of it.
     fn cast(&self, mut value: Expr, to: &Comparison, data_type: &DataType, schema: &DFSchema) -> Result<Expr> {
         use CapturedType::{Cidr, Inet, Vector};
 
@@ -254,7 +253,8 @@ impl Typing {
         }
     }
 
-    /// A constant of an unknown type could be another spelling of a stored value, and would then be unequal to it.
+    /// Gives compared values one type. It refuses a constant beside a type that Daybook does not know (`Unordered`),
+    /// because that constant could be another spelling of a stored value, and would then be unequal to it.
     fn read_compared(&self, values: &mut [Operand<'_>]) -> Result<()> {
         let unknown = values.iter().find_map(|(value, schema)| match of(value, schema)? {
             Comparison::Unordered(name) if !COMPARED_WITH_CONSTANTS.contains(&name.as_str()) => Some(name),
@@ -350,8 +350,10 @@ fn check_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     }
 }
 
-/// `greatest`, `least` and `nullif`, which must compare keys and return values.
-fn choice(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Expr>> {
+/// Rewrites `greatest`, `least` and `nullif` for a type that does not compare as its text does. The first two get a
+/// `Sortable` form of their arguments, from which `OfSortable` recovers the chosen value. `nullif` becomes a `CASE`
+/// that compares the `Key` of each, which is the same for equal values.
+fn comparing_function(expr: &mut Expr, schema: &DFSchema) -> Result<Option<Expr>> {
     let Expr::ScalarFunction(call) = expr else { return Ok(None) };
     let is_nullif = call.name() == "nullif";
     if !(is_nullif || matches!(call.name(), "greatest" | "least"))

@@ -4,15 +4,12 @@
 //! DataFusion's planner has already converted the branches, but by its own rules, which can lose digits or a time zone.
 //! So its casts are removed, and the type is chosen again as PostgreSQL would choose it.
 //!
-//! These are methods of the typing pass (`typing.rs`). `is_strict` says whether it refuses what PostgreSQL rejects. A
-//! value is *open* if it is a string constant, NULL or a parameter, which takes the type of the other branches. `uuid`,
-//! JSON and specially compared text, such as an enum, are all Arrow strings, so each has a step of its own.
+//! For example, in `SELECT 1 UNION SELECT '2'`, the constant `'2'` is *open*: like NULL or a parameter, it takes the
+//! type of the other branches, and so becomes a number. If the second branch selects a `text` column instead,
+//! PostgreSQL rejects the query, and so does this file if `is_strict` is set.
 //!
-//! `Typing` is the state of that pass. Its methods `plan`, `input` and `expr` type a node or an expression, and
-//! `recursive` has the columns of the enclosing recursive queries, for the scans of their work tables. `read_alike`
-//! gives all values a type such as a range or `inet`, if one has it. `unify` converts numbers to their common type. The
-//! `class` of a number is integer, exact, real or double, in that order. `NUMERIC` is our encoding of `numeric` without
-//! a fixed scale.
+//! `Typing` (in `typing.rs`), the pass that rebuilds a plan with PostgreSQL's types, calls these methods when it
+//! reaches such a node.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -32,6 +29,7 @@ use super::{Typing, compared_text, element, json, padded_char, refusals, with_el
 use crate::rewrite::OPTIONAL;
 use crate::walk::plan::columns;
 
+/// Projects `input` to `values` under its present column names, unless these are its columns already.
 fn with_values(input: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
     if values == columns(input) {
         Ok(Arc::clone(input))
@@ -63,6 +61,8 @@ impl Typing {
                 }
                 column.push((&mut row[at], &**input.schema()));
             }
+            // Many types are Arrow strings, so each family has its own step: ranges and addresses (`read_alike`),
+            // specially compared texts such as enums, JSON and uuids. The plain `unify` converts numbers.
             self.read_alike(&mut column)?;
             if self.is_strict {
                 refusals::alike(column.iter().map(|(value, schema)| refusals::kind(value, schema)))?;
@@ -81,6 +81,7 @@ impl Typing {
         Ok(())
     }
 
+    /// Types each value of a `VALUES` list as it was written, and converts each column to its common type.
     pub(super) fn values(&mut self, Values { schema, mut values }: Values) -> Result<LogicalPlan> {
         let empty = Arc::new(DFSchema::empty());
         for value in values.iter_mut().flatten() {
@@ -126,13 +127,16 @@ impl Typing {
         if let LogicalPlan::Projection(own) = &mut step {
             own.expr = own.expr.drain(..).map(|value| as_written(value.unalias(), own.input.schema())).collect();
         }
+        // While the recursive term is typed, its scans of the earlier rows find their column types here.
         self.recursive.push((query.name.clone(), Arc::clone(&schema)));
         let step = Arc::new(self.plan(step)?);
         self.recursive.pop();
         for (at, (start, next)) in first.schema().fields().iter().zip(step.schema().fields()).enumerate() {
             let start = element(start.data_type());
             let next = element(next.data_type());
-            // The recursive term is converted to the types of the first one. That must not lose a part of a value.
+            // The recursive term is converted to the types of the first one. That must not lose a part of a value. So
+            // it must not have a higher class of number (integer, exact, real, double), a wider integer, another
+            // decimal type, or a more general time type.
             if class(start).is_some() && class(next) > class(start)
                 || checks_width
                     && start.is_integer()

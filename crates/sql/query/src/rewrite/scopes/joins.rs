@@ -1,23 +1,14 @@
-//! Computes which columns a `FROM` clause makes visible, and in which order `*` lists them.
+//! Computes which columns a `FROM` clause makes visible, and in which order `*` lists them. The result is a `Scope`.
+//! `Resolver` (in `scopes.rs`), which rewrites the names that DataFusion would resolve differently from PostgreSQL,
+//! calls `tables` for each `SELECT`.
 //!
-//! The hard case is `USING` and `NATURAL`. In PostgreSQL, `a FULL JOIN b USING (id)` merges both `id` columns into one,
-//! which comes first and has the value of the side that has a row. DataFusion keeps both. So this file records the
-//! expression for each merged column, and `references.rs` puts it in the place of the name.
+//! The hard case is `USING` and `NATURAL`. With the tables `a (id, x)` and `b (id, y)`, PostgreSQL gives `a FULL JOIN b
+//! USING (id)` the columns `id, x, y`, whereas DataFusion keeps both `id` columns. So the scope has one *merged* column
+//! `id` with the `value` `coalesce(a.id, b.id)`, which `references.rs` puts in the place of that name. The scope also
+//! `needs_expansion`, which means that `*` must be written out.
 //!
-//! The result is a `Scope`, which is *partial* if some columns are unknown, as those of most functions in `FROM` are. A
-//! *marked* name has an invisible suffix that makes it unique, which `output_name` removes. A relation gets one if an
-//! enclosing query has a relation of the same name.
-//!
-//! This file extends `Resolver` (in `scopes.rs`), the pass that resolves names. Its `scopes` are those of the enclosing
-//! queries, and `within` adds one while a closure runs. `expressions` and `query` resolve the names in these nodes, and
-//! `provider` knows the columns of tables. `widened` names the merged columns whose two sides had different types in an
-//! earlier attempt to plan. `merges` counts the joins that merge columns, and `unnamed` the subqueries without an
-//! alias.
-//!
-//! Each column of a scope has the expression for its `value`, and an `Origin`: it belongs to one `Relation`, or is
-//! merged and equal to the `Leftmost` column of that name, or is merged by a right or full join (`Either`). A scope
-//! `needs_expansion` if `*` must be written out, because DataFusion would list other columns. The `source` of a
-//! relation is the table whose primary key identifies its rows.
+//! A scope is *partial* if some of its columns are unknown, as those of most functions in `FROM` are. A join is then
+//! left to the planner, or refused if the planner could get it wrong.
 
 use std::collections::HashSet;
 
@@ -54,6 +45,7 @@ struct Optional {
 }
 
 impl Resolver<'_> {
+    /// Resolves the names in the `FROM` clause of `select`, and returns its scope.
     pub(super) fn tables(&mut self, select: &mut Select, order: &mut [OrderByExpr]) -> Result<Scope, SqlError> {
         let mut scope = Scope::default();
         for table in &mut select.from {
@@ -64,14 +56,16 @@ impl Resolver<'_> {
         Ok(scope)
     }
 
-    /// `before` has the preceding items of FROM, which a LATERAL relation can refer to.
+    /// The scope of one item of `FROM` with its joins. `before` has the preceding items, which a LATERAL relation can
+    /// refer to.
     fn joined(&mut self, table: &mut TableWithJoins, before: &Scope) -> Result<Scope, SqlError> {
         let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
             let mark = self.time_mark(join, &mut left)?;
             let mut right = self.factor(&mut join.relation, before, &left)?;
             if mark.is_some() {
-                // A join at a time can return several versions of the row with one key.
+                // `source` is the table whose primary key identifies the rows of a relation. That does not hold here,
+                // because a join at a time can return several versions of the row with one key.
                 right.relations.iter_mut().for_each(|relation| relation.source = None);
             }
             let constraint = constraint(&mut join.join_operator);
@@ -141,6 +135,8 @@ impl Resolver<'_> {
             return Ok(Scope { is_partial: true, ..Scope::default() });
         };
         let mut name = qualifier.last().map(folded).unwrap_or_default();
+        // If an enclosing query has a relation of this name, the planner could confuse the two. So the name is *marked*
+        // with an invisible suffix, which `output_name` removes.
         if self.scopes.iter().any(|scope| scope.relation(&name).is_some()) {
             name = marked(&name, self.scopes.len());
             qualifier = vec![quoted(&name)];
@@ -161,6 +157,8 @@ impl Resolver<'_> {
         Ok(Scope { columns, relations: vec![relation], is_partial, ..Scope::default() })
     }
 
+    /// The column names of a table or a `WITH` query. If that query has got another name, the reference is rewritten to
+    /// it, with the written name as its alias.
     fn table(&self, name: &mut ObjectName, alias: &mut Option<TableAlias>) -> Result<ColumnNames, SqlError> {
         match &parts(name)[..] {
             [own] => {
@@ -232,8 +230,8 @@ fn merge(
     is_at_time: bool,
 ) -> Result<Scope, SqlError> {
     let mut merged = Scope { needs_expansion: true, ..Scope::default() };
-    // An earlier right or full join has merged such a column, so it is not that of the leftmost relation, which the
-    // planner would compare.
+    // The planner compares the leftmost column with the written name. That is wrong if an earlier right or full join
+    // has merged the column (`Either`), or if its name has a suffix that makes it unique. The join then needs `ON`.
     let is_either = |column: &InputColumn| column.origin == Origin::Either;
     let is_marked = |column: &InputColumn| column_name(&column.value).is_some_and(|own| own != column.name);
     let needs_condition = left.columns.iter().chain(&right.columns).any(|own| is_either(own) || is_marked(own));
@@ -256,8 +254,8 @@ fn merge(
 
     let mut equal = Vec::new();
     for name in names {
-        let left = take(&mut left, &name, "left")?;
-        let right = take(&mut right, &name, "right")?;
+        let left = take_column(&mut left, &name, "left")?;
+        let right = take_column(&mut right, &name, "right")?;
         equal.push(binary(left.value.clone(), BinaryOperator::Eq, right.value.clone()));
         let origin = if optional.left || is_either(&left) { Origin::Either } else { Origin::Leftmost };
         // The typing pass replaces the two calls below by one of their arguments, converted to the type of both.
@@ -283,7 +281,8 @@ fn merge(
     Ok(merged)
 }
 
-fn take(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlError> {
+/// Removes and returns the only column `name` of one side of a join.
+fn take_column(scope: &mut Scope, name: &str, side: &str) -> Result<InputColumn, SqlError> {
     match scope.position(name) {
         Some(at) => Ok(scope.columns.remove(at)),
         None if scope.has(name) => Err(SqlError::new(

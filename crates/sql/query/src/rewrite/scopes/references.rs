@@ -1,18 +1,14 @@
 //! Resolves the column names in an expression by PostgreSQL's rules: the innermost `FROM` clause that has the name
 //! wins.
 //!
-//! A name is rewritten only if DataFusion's planner would find another column or none. That happens if `USING` has
-//! merged the column, or if its relation was given a *marked* name to distinguish it from one in an enclosing query
-//! (`scopes.rs`).
+//! `Resolver` (in `scopes.rs`) walks a query before DataFusion plans it, and calls `expressions` for its clauses. Its
+//! `scopes` have the columns of each `FROM` clause around the expression, innermost last. If some columns of a scope
+//! are unknown, it is *partial*, and the search for a name ends there.
 //!
-//! Each `FROM` clause around the expression has a `Scope` with its columns. A scope is *partial* if some of them are
-//! unknown, so the search for a name ends there.
-//!
-//! This file extends `Resolver` (in `scopes.rs`), whose `scopes` are these clauses, innermost last. `query` resolves a
-//! whole subquery. Each column of a scope has the expression for its `value`, and its `origin` is `Relation` unless
-//! `USING` has merged it. A relation `is_renamed` if it has a marked name, and `output_name` removes such a mark. A
-//! scope `is_before_lateral` if it has the relations that precede a lateral one, which the planner does not prefer to
-//! those of enclosing queries. `PRESENT` is a column that `joins.rs` adds for `count(t.*)`.
+//! A name is rewritten only if the planner would find another column or none. In `SELECT id FROM a FULL JOIN b USING
+//! (id)`, `id` becomes `coalesce(a.id, b.id)`, the `value` that the scope has for this merged column. In `SELECT
+//! (SELECT t.x FROM t) FROM t`, the inner `t` has been renamed with an invisible suffix, which `output_name` removes.
+//! So `t.x` gets that suffix too.
 
 use std::ops::ControlFlow;
 
@@ -67,6 +63,8 @@ impl Resolver<'_> {
         let is_hidden = self.scopes[level + 1..].iter().flat_map(|inner| &inner.aliases).any(|alias| alias == name);
         match scope.position(name).map(|at| &scope.columns[at]) {
             Some(column) => {
+                // The planner finds a column that is not merged and has kept its name. But from a lateral relation, it
+                // does not prefer the preceding relations (`is_before_lateral`) to those of enclosing queries.
                 let is_found = column.origin == Origin::Relation && column_name(&column.value).as_deref() == Some(name);
                 Ok((!is_found || scope.is_before_lateral || is_hidden).then(|| column.value.clone()))
             }
@@ -75,7 +73,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// A database and a schema can precede the table, and the fields of a composite value can follow the column.
+    /// Resolves a name such as `t.x`, and gives its table and its column the names that they have for the planner. A
+    /// database and a schema can precede the table, and the fields of a composite value can follow the column.
     fn qualified(&self, parts: &mut Vec<Ident>) -> Result<(), SqlError> {
         let names: Vec<_> = parts.iter().map(folded).collect();
         let schema = |at: usize| names[..at].last().map(String::as_str);
@@ -89,7 +88,8 @@ impl Resolver<'_> {
                 return Err(ambiguous(&names[at + 1]).with_hint("give one of the columns another name with AS"));
             }
             (Some(own), None) if *own != names[at + 1] => parts[at + 1] = quoted(own),
-            // The planner does not check all parts of a query that it does not need.
+            // An unknown column is reported here, because the planner does not check the parts of a query that it does
+            // not need. `PRESENT` is a column that `joins.rs` adds for `count(t.*)`.
             (None, _) if relation.columns.is_some() && names[at + 1] != PRESENT => {
                 let valid_fields = relation.columns.iter().flatten().map(Column::from_name).collect();
                 let field = Box::new(Column::new(Some(TableReference::bare(&*names[at])), &names[at + 1]));

@@ -1,20 +1,14 @@
-//! Derives which rows of a join are *final*, so that no later input can change them. The same rules apply to
-//! subqueries, which are joins with their outer rows. A *watermark* is the time before which an input gets no further
-//! rows.
+//! Derives which rows of a join are *final*, so that no later input can change them. A view needs that to delete old
+//! state, and to emit a row only once. The answer is a `Finality`. It says whether rows are only added, and gives each
+//! time column (`times`) a *bound* (`watermark`), below which no row changes.
 //!
-//! The output for a row changes when that row changes, or when a matching row of the other side does. If a match requires
-//! `payment.at <= order.at + 15 minutes`, a new payment affects only the orders from its watermark minus 15 minutes on.
+//! The output for a row changes when that row changes, or when a matching row of the other side does. Suppose that
+//! orders and payments are both complete up to 10:00, and a match requires `payment.at <= order.at + 15 minutes`. A new
+//! payment can then match only orders from 9:45 on. So the bound of `order.at` in the join is 9:45, the lower of that
+//! time and its own bound. Without such a condition, which is called a [`Precedence`] here, the column has no bound.
 //!
-//! A `Finality` says whether rows are only added, and has a *bound* for each time column: a watermark plus an offset,
-//! below which no row changes. `bounded_by` keeps only the given bounds and those that they imply. `retracting` records
-//! that rows can be removed, and `with_input` adds the reasons for which another input can change. A *join at a time*
-//! is `ASOF` or `FOR SYSTEM_TIME AS OF`, whose condition begins with a call that *marks* it.
-//!
-//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes, each with its bound in
-//! the field `watermark`. `shifted` adds an offset to a bound, and `least` is the lower of two. `distances_us` has the
-//! least difference between two time columns. Rows are `is_constant` if they read no table. For a table with keys,
-//! `versions` has the column at which a version of a row begins, and the bound of new versions. `upper_bound` returns a
-//! column and an offset whose sum is at least an expression.
+//! `nodes.rs` calls [`of_join`] for each join, and [`Side::with_subquery`] for a correlated subquery, which is a join
+//! with its outer rows.
 
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
@@ -46,6 +40,7 @@ pub(super) fn of_join(join: &Join, [left, right]: [&Finality; 2], conditions: &[
     let left = Side { rows: left, schema: join.left.schema() };
     let right = Side { rows: right, schema: join.right.schema() };
     let terms = Vec::from_iter(join.filter.iter().flat_map(split_conjunction));
+    // A *join at a time* is `ASOF` or `FOR SYSTEM_TIME AS OF`. Its condition begins with a call that marks it.
     let mark = terms.first().and_then(|term| match term {
         Expr::ScalarFunction(call) if [ASOF_MARK, SYSTEM_TIME_MARK].contains(&call.name()) => Some(call),
         _ => None,
@@ -111,7 +106,9 @@ impl Side<'_> {
         self.matched_with(inner, &Vec::from_iter(order))
     }
 
-    /// The columns of this side in the output of a join whose matches satisfy `order`.
+    /// The finality of the columns of this side in a join whose matches satisfy `order`. Each precedence with an
+    /// earlier time of `other` and a later time of this side gives a bound, and all bounds that do not follow from
+    /// these are lost. If `other` reads no table (`is_constant`), it never changes, and so nothing is lost.
     fn matched_with(self, other: Side<'_>, order: &[Precedence]) -> Finality {
         if other.rows.is_constant {
             return self.rows.clone();
@@ -124,7 +121,9 @@ impl Side<'_> {
         self.rows.bounded_by(bounds.collect()).with_input(other.rows)
     }
 
-    /// The columns of this side after `FOR SYSTEM_TIME AS OF time`. `None` if the table has no watermark.
+    /// The finality of this side after `FOR SYSTEM_TIME AS OF time`. No new version of a row of `table` begins before
+    /// the watermark in `versions`, so rows with an earlier `time` keep their match. `None` if the table has no
+    /// watermark.
     fn with_versions(self, time: &Expr, table: Side<'_>) -> Option<Finality> {
         let (column, watermark) = table.rows.versions.as_ref()?;
         let is_instant = has_zone(table.schema.fields().get(*column)?.data_type())?;
@@ -140,7 +139,8 @@ impl Side<'_> {
         (zone_of(time, self.schema)? == is_instant).then_some((column, bound))
     }
 
-    /// Unlike a window, the condition of a join can add months.
+    /// The bound of the expression `time`. It can add an interval of varying length, such as a month, to a column. The
+    /// shortest length then counts.
     fn watermark_of(self, time: &Expr) -> Option<ColumnWatermark> {
         self.rows.watermark_of(time, self.schema).or_else(|| {
             let (inner, (least_us, _)) = shifted_time(time, self.schema)?;

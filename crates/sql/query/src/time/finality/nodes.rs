@@ -1,19 +1,15 @@
-//! Derives for each node of a plan which of its rows are *final*, so that no later input can change them. It begins
-//! with what the scanned tables promise, such as being append-only, and applies one rule for each kind of node. For
-//! example, a filter keeps all promises of its input, whereas an aggregate can change its earlier rows.
+//! Derives for each node of a plan which of its rows are *final*, so that no later input can change them. The answer is
+//! a `Finality`. It says whether rows are only added or can be *retracted*, and gives each time column (`times`) a
+//! *bound*, below which no row changes. A bound is an offset from a *watermark*, the time before which a table gets no
+//! more rows.
 //!
-//! The rules apply to a plan as it was written, in which `EMIT ON WINDOW CLOSE` is placed, and to the optimized plan of a view.
+//! The derivation begins with what the scanned tables promise, and applies one rule for each kind of node. Suppose that
+//! `orders` is append-only, and complete up to 10:00 in `at`. `WHERE total > 5` keeps both promises. A count for each
+//! hour can retract its rows, but not for the hours that have ended by 10:00. After `LIMIT 10`, a new row can displace
+//! any other, so the result is `unbounded` and promises nothing.
 //!
-//! A `Finality` says whether rows are only added, and has a *bound* for each time column, below which no row changes. A
-//! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
-//! given bounds and those that they imply, `retracting` records why rows can be removed, and `unbounded` also gives up
-//! all bounds. A column `is_padded` if it can be NULL in a row that has another time, as after an outer join.
-//!
-//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes. `change_cause` says why a
-//! row can be retracted, and is `None` if rows are only added. It `is_constant` if it reads no table. `changing`
-//! promises nothing, and `without_times` promises only that rows are added. `select` and `project` give the same rows
-//! other columns, and `with_input` adds the reasons for which another input can change. A `TimeCondition` is the filter
-//! of `EMIT ON WINDOW CLOSE`: it passes a row once a watermark has reached one of its times plus an offset.
+//! The compiler of views calls [`PlanFinality::of`] for an optimized plan. The same rules apply to a plan as it was
+//! written, to place the filter of `EMIT ON WINDOW CLOSE`, which delays each row until it is final.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -79,7 +75,7 @@ impl Derivation<'_> {
         }
 
         let mut finality = self.by_rule(node);
-        if let Some(cause) = hidden_input(node) {
+        if let Some(cause) = other_change_cause(node) {
             finality = Finality { is_constant: false, ..finality }.unbounded(cause);
         }
         if !finality.event_columns.is_empty() && !self.keeps_event_order(node) {
@@ -162,6 +158,7 @@ impl Derivation<'_> {
             if let Expr::IsNotNull(value) = term
                 && let Some(time) = column_in(schema, value).and_then(|column| rows.times.get_mut(&column))
             {
+                // The column can no longer have the NULL with which an outer join pads an unmatched row.
                 time.is_padded = false;
             }
         }
@@ -172,14 +169,16 @@ impl Derivation<'_> {
     fn satisfying(&mut self, node: &LogicalPlan, conditions: &[&Expr]) -> Finality {
         let all_rows = self.of(node);
         match node {
-            LogicalPlan::Join(join) if join.join_type == JoinType::Inner && hidden_input(node).is_none() => {
+            LogicalPlan::Join(join) if join.join_type == JoinType::Inner && other_change_cause(node).is_none() => {
                 of_join(join, [&self.satisfying(&join.left, conditions), &self.of(&join.right)], conditions)
             }
             _ => all_rows,
         }
     }
 
-    /// `rows` after a node has computed `value` for each. If `is_condition` is set, it keeps the rows for which that is true.
+    /// The finality of `rows` after a node has computed `value` for each. If `is_condition` is set, the node keeps the
+    /// rows for which that is true. A subquery in `value` that reads a table can change the result for an old row, so
+    /// only the bounds that follow from its condition on the outer row remain.
     fn with_subqueries(&mut self, mut rows: Finality, schema: &DFSchema, value: &Expr, is_condition: bool) -> Finality {
         // More rows in the subquery cannot make `EXISTS` or `IN` false, so such a condition retracts no row.
         let stays_true = match value {
@@ -240,8 +239,9 @@ impl Derivation<'_> {
 }
 
 impl Finality {
-    /// The output of a filter of `EMIT ON WINDOW CLOSE`, which is placed so that it passes only final rows. Later output is
-    /// either later input, or a row that waits now.
+    /// The finality after a filter of `EMIT ON WINDOW CLOSE`, which passes a row once the watermark of `condition` has
+    /// reached one of its `times` plus an offset. It passes only final rows, so its output is append-only. A row that
+    /// still waits has `time + offset > watermark`, which gives the bound `watermark - offset + 1` microsecond.
     fn when_final(&self, condition: &TimeCondition, times: &[Expr], schema: &DFSchema) -> Self {
         // The offset `AT_ONCE_US` marks a column by which a matched row of an outer join passes without waiting.
         let awaited = times.iter().zip(&condition.offsets_us).filter(|(_, offset_us)| **offset_us != AT_ONCE_US);
@@ -260,8 +260,9 @@ pub(in crate::time) fn has_subquery(node: &LogicalPlan) -> bool {
 /// Why the result of a node that reads the clock can change.
 pub(crate) const CLOCK_CAUSE: &str = "a condition on now() can remove rows";
 
-/// Why `node` can change although the inputs that its rule considers do not.
-fn hidden_input(node: &LogicalPlan) -> Option<&'static str> {
+/// Why `node` can change although the inputs that its rule considers do not: it reads the clock, or has a subquery for
+/// which it has no rule.
+fn other_change_cause(node: &LogicalPlan) -> Option<&'static str> {
     match node {
         LogicalPlan::Filter(filter) => reads_clock(&filter.predicate).then_some(CLOCK_CAUSE),
         LogicalPlan::Join(join) if join.filter.as_ref().is_some_and(reads_clock) => Some(CLOCK_CAUSE),
@@ -289,7 +290,7 @@ fn subqueries(value: &Expr) -> Vec<&LogicalPlan> {
 /// The filter with a reference to the outer row through which a subquery reads all its input.
 fn correlation(node: &LogicalPlan) -> Option<&Filter> {
     match (node, &node.inputs()[..]) {
-        _ if has_subquery(node) || hidden_input(node).is_some() || crate::time::emit::is_filter(node) => None,
+        _ if has_subquery(node) || other_change_cause(node).is_some() || crate::time::emit::is_filter(node) => None,
         (LogicalPlan::Filter(filter), _) if !is_correlated(&filter.input) => Some(filter),
         (_, &[input]) => correlation(input),
         _ => None,

@@ -1,19 +1,14 @@
 //! Derives which rows of an aggregate, a window function or `DISTINCT ON` are *final*, so that no later input can
 //! change them.
 //!
-//! A changed input row affects only its own group or partition. If the rows are ordered by time and none reads a later one,
-//! it also affects no earlier row. If each new row is the last one of its partition, no result ever changes.
+//! The answer is a `Finality`. It says whether rows are only added or can be *retracted*, and gives each time column
+//! (`times`) a *bound* (`watermark`), below which no row changes. `nodes.rs` calls the methods `after_…` on the
+//! finality of a node's input, and gets that of its output.
 //!
-//! A `Finality` says whether rows are only added, and has a *bound* for each time column, below which no row changes. A
-//! bound is an offset from a *watermark*, the time before which a table gets no more rows. `bounded_by` keeps only the
-//! given bounds and those that they imply, `retracting` records why rows can be removed, and `union` keeps what holds
-//! for both of two results.
-//!
-//! `Finality` is defined in `finality.rs`. Its `times` are the time columns by their indexes, each with its bound in
-//! the field `watermark`. Such a column `is_window` if it is the start or the end of a time window, and `is_padded` if
-//! an outer join can make it NULL. `watermark_of` is the bound of an expression, and `upper_bound` returns a column and
-//! an offset whose sum is at least that expression. `SESSION_START` and `SESSION_END` are the window functions into
-//! which `SESSION(…)` is rewritten.
+//! Suppose that the input is complete up to 10:00 in `at`. A new row affects only its own group or partition, so `GROUP
+//! BY at` keeps that bound. So does `sum(x) OVER (ORDER BY at)`, because no row reads a later one. `lead(x) OVER (ORDER
+//! BY at)` loses it, because a new row can change a result of any age. All three can retract rows. Only if each new row
+//! is the last one of its partition does no result ever change.
 
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::expr::{GroupingSet, WindowFunction};
@@ -45,6 +40,7 @@ impl Finality {
             let order = if reads_no_later_row(call) { &call.params.order_by[..] } else { &[] };
             self.in_partitions(&call.params.partition_by, order, schema)
         });
+        // `union` keeps only what holds for all calls.
         let Some(mut output) = of_calls.reduce(|all, next| all.union(&next)) else { return self.unbounded(CAUSE) };
 
         for (at, call) in (schema.fields().len()..).zip(&calls) {
@@ -74,7 +70,8 @@ impl Finality {
             keys => keys.to_vec(),
         };
 
-        // The group whose time is NULL is not a window.
+        // `is_padded` says that a row can lack this time although it has another, as after an outer join. The group
+        // whose time is NULL is not a window, so the flag is cleared.
         let mut groups = self.project(&keys, aggregate.input.schema());
         groups.times.values_mut().for_each(|time| time.is_padded = false);
         groups.retracting("a later row can change the result of an aggregate")
@@ -110,7 +107,9 @@ impl Finality {
         self.bounded_by(bounds.collect())
     }
 
-    /// A row changes only the sessions that end after it. All `calls` must be the bounds of the same sessions.
+    /// The bound of the end of a session. `SESSION(…)` is rewritten to the window functions `SESSION_START` and
+    /// `SESSION_END`, and all `calls` must be these, for the same sessions. A new row changes only the sessions that
+    /// end after it, so the bound is one microsecond after that of its time.
     fn session_end(&self, calls: &[&WindowFunction], schema: &DFSchema) -> Option<TimeColumn> {
         let params = &calls.first()?.params;
         let ([time, gap], [order, ..]) = (&params.args[..], &params.order_by[..]) else { return None };
