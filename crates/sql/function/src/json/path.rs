@@ -68,6 +68,7 @@ enum Stop {
 type Flow<T = ()> = Result<T, Stop>;
 type Emit<'e> = &'e mut dyn FnMut(&Json<'_>) -> Flow;
 
+/// Parses the arguments of a call, and passes the path to `evaluate`. `None` if `silent` has suppressed a mismatch.
 fn run<T>(row: &Row<'_>, evaluate: &mut dyn FnMut(Scope<'_>, &Value) -> Flow<T>) -> Answer<Option<T>> {
     let root = &parse(row.text(0))?;
     let path = cached(&PATH, row.text(1), syntax::parse)?;
@@ -122,6 +123,7 @@ impl Scope<'_> {
         }
     }
 
+    /// Evaluates a path expression, and calls `emit` for each item that it gives.
     fn items(self, value: &Value, emit: Emit<'_>) -> Flow {
         match value {
             Value::Root => emit(self.root),
@@ -160,6 +162,7 @@ impl Scope<'_> {
         }
     }
 
+    /// The elements of `item` if it is an array that lax mode unwraps here. Otherwise just `item`.
     fn elements<'b>(self, item: &'b Json<'b>, unwraps: bool) -> &'b [Json<'b>] {
         match item {
             Json::Array(items) if unwraps && self.is_lax => items,
@@ -306,7 +309,8 @@ impl Scope<'_> {
         self.holds(right).map(|right| if right == Some(decisive) { right } else { left.and(right) })
     }
 
-    /// A true pair decides in lax mode, and an unknown one in strict mode.
+    /// Tests each item of `left` with each item of `right`. Lax mode returns true at the first true pair, and strict
+    /// mode unknown at the first unknown pair. Otherwise the result is false only if all pairs are.
     fn any_pair(
         self,
         left: &Value,
@@ -335,6 +339,7 @@ fn error(sqlstate: &'static str, message: &str) -> Stop {
     Stop::Error(SqlError::new(sqlstate, message).into())
 }
 
+/// Whether the path `value` has a step `.**`.
 fn descends(value: &Value) -> bool {
     matches!(value, Value::Step(input, step) if matches!(**step, PathStep::Levels(..)) || descends(input))
 }
@@ -351,6 +356,7 @@ fn compare(left: &Json<'_>, test: Test, right: &Json<'_>) -> Option<bool> {
     (*left == Json::Null || *right == Json::Null).then(|| test(Ordering::Less) && test(Ordering::Greater))
 }
 
+/// Applies a sign, or one of the methods `abs`, `floor`, `ceiling` and `double`, to `item`.
 fn numeric(method: &str, item: &Json<'_>) -> Flow<Numeric> {
     let mismatch = || {
         Stop::Mismatch(

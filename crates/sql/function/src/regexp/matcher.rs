@@ -83,7 +83,7 @@ impl Pattern {
             let found = if self.is_simple {
                 Some(candidate)
             } else {
-                matcher.step(end - start)?;
+                matcher.count_work(end - start)?;
                 matcher.at(start)?
             };
             let end = found.as_ref().and_then(|groups: &Groups| groups[0]).map_or(start, |(_, end)| end);
@@ -145,6 +145,7 @@ impl Node {
         }
     }
 
+    /// This part in the syntax of the `regex` crate, for the `filter` of the pattern.
     fn translated(&self, atoms: &[Atom]) -> String {
         let parts: Vec<_> = self.children().iter().map(|child| child.translated(atoms)).collect();
         match self {
@@ -183,7 +184,8 @@ fn common(mut positions: Positions, others: &[usize]) -> Positions {
 }
 
 impl Matcher<'_> {
-    fn step(&mut self, count: usize) -> Result<()> {
+    /// Counts `count + 1` units of work, and fails beyond `STEPS_MAX`.
+    fn count_work(&mut self, count: usize) -> Result<()> {
         self.steps += count + 1;
         if self.steps > STEPS_MAX {
             return Err(failure(
@@ -210,7 +212,7 @@ impl Matcher<'_> {
 
     /// The positions that matching `node` leads to. A back reference is assumed to match any text.
     fn reach(&mut self, node: &Node, mut from: Positions, toward: Toward) -> Result<Positions> {
-        self.step(from.len())?;
+        self.count_work(from.len())?;
         let (Some(&first), Some(&last)) = (from.first(), from.last()) else { return Ok(from) };
         let mut reached = Positions::new();
         match node {
@@ -238,7 +240,7 @@ impl Matcher<'_> {
                 }
             }
             Node::Reference(_) => {
-                self.step(self.text.len())?;
+                self.count_work(self.text.len())?;
                 let all = if toward == Toward::End { first..=self.text.len() } else { 0..=last };
                 reached.extend(all.filter(|at| self.text.is_char_boundary(*at)));
             }
@@ -251,6 +253,7 @@ impl Matcher<'_> {
         if toward == Toward::End { items.iter().try_fold(from, next) } else { items.iter().try_rfold(from, next) }
     }
 
+    /// The positions that between `min` and `max` repetitions of `item` lead to.
     fn repeat(
         &mut self,
         item: &Node,
@@ -298,13 +301,13 @@ impl Matcher<'_> {
         if is_backward {
             reached.reverse();
         }
-        self.step(reached.len())?;
+        self.count_work(reached.len())?;
         Ok(reached)
     }
 
     /// Sets the groups in `node`, which reaches from `start` to `end`. Returns false if a back reference does not match.
     fn divide(&mut self, node: &Node, start: usize, end: usize) -> Result<bool> {
-        self.step(0)?;
+        self.count_work(0)?;
         self.clear(node);
         match node {
             Node::Group(number, item) => {
@@ -343,6 +346,7 @@ impl Matcher<'_> {
         }
     }
 
+    /// Unsets the groups in `node`, which an earlier attempt can have set.
     fn clear(&mut self, node: &Node) {
         if let Node::Group(number, _) = node {
             self.groups[*number] = None;
