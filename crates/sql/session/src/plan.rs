@@ -1,4 +1,8 @@
-//! The stage that plans queries. It caches the plans while they are valid.
+//! Turns a parsed query into an optimized plan, and caches the plans of a session.
+//!
+//! For `SELECT name FROM users WHERE id = $1`, the function `plan` finds the table, infers that `$1` has the type of
+//! `id`, and returns a `Planned`. `execute/query.rs` keeps that in `Plans`, and uses it again until the catalog
+//! changes. Each execution calls `bind` to put its value in the place of `$1`, unless the plan is short (see below).
 //!
 //! The planner asks `names` for each relation. There the right to read it is checked, `policies` adds the row policies, and
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
@@ -8,9 +12,6 @@
 //! `session_values`, and the cache `shared_plans`.
 //!
 //! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
-//!
-//! A `Planned` lists its inputs in `uses`. Its `topics` are the topics behind them, and `policies` the row policies
-//! that it contains. These are compared with the catalog before each run.
 
 pub(crate) mod applied_policies;
 pub(crate) mod captured_columns;
@@ -71,17 +72,20 @@ pub(crate) struct Planned {
     /// The schema reported to clients.
     pub schema: SchemaRef,
     pub parameters: Vec<FieldRef>,
+    /// The tables, views and topics that it reads.
     pub uses: Uses,
     pub topics: Arc<PlanTopics>,
     /// The catalog that the names in `uses` refer to.
     pub definitions: Arc<SqlCatalog>,
     /// The tables behind it that a source copies from another database, for notices if they are out of date.
     pub captured: CapturedInputs,
+    /// The row policies that it contains. They are compared with the catalog before each run.
     pub policies: AppliedPolicies,
     /// The columns of such tables that its plain views read. A migration in that database can leave them without
     /// values.
     pub columns_of_views: CapturedColumns,
-    /// Whether the plan can be reused.
+    /// Whether the plan may be cached. It may not if it reads the clock, system relations or files, or has a volatile
+    /// function.
     pub keep: bool,
     /// Whether the plan can contain the value of `now()`.
     pub reads_clock: bool,
@@ -123,6 +127,7 @@ impl Plans {
         self.kept.clear();
     }
 
+    /// The cached plan of `statement`, if it was made with these `definitions` and accepts the `given` parameter types.
     pub fn get(
         &mut self,
         statement: &Arc<Kind>,
@@ -130,17 +135,17 @@ impl Plans {
         definitions: &Arc<SqlCatalog>,
     ) -> Option<Arc<Planned>> {
         self.clock += 1;
-        let kept = self.kept.get_mut(&address(statement))?;
-        let fits = kept.planned.parameters.len() == given.len()
+        let cached = self.kept.get_mut(&address(statement))?;
+        let fits = cached.planned.parameters.len() == given.len()
             && given
                 .iter()
-                .zip(&kept.planned.parameters)
+                .zip(&cached.planned.parameters)
                 .all(|(given, planned)| given.as_ref().is_none_or(|given| given == planned.data_type()));
-        if !(kept.given == given || fits) || !Arc::ptr_eq(&kept.definitions, definitions) {
+        if !(cached.given == given || fits) || !Arc::ptr_eq(&cached.definitions, definitions) {
             return None;
         }
-        kept.used = self.clock;
-        Some(Arc::clone(&kept.planned))
+        cached.used = self.clock;
+        Some(Arc::clone(&cached.planned))
     }
 
     pub fn put(
@@ -151,18 +156,18 @@ impl Plans {
         planned: &Arc<Planned>,
     ) {
         if self.kept.len() >= PLANS_MAX
-            && let Some(oldest) = self.kept.iter().min_by_key(|(_, kept)| kept.used).map(|(address, _)| *address)
+            && let Some(oldest) = self.kept.iter().min_by_key(|(_, cached)| cached.used).map(|(address, _)| *address)
         {
             self.kept.remove(&oldest);
         }
-        let kept = CachedPlan {
+        let cached = CachedPlan {
             _statement: Arc::clone(statement),
             given: given.to_vec(),
             definitions: Arc::clone(definitions),
             planned: Arc::clone(planned),
             used: self.clock,
         };
-        self.kept.insert(address(statement), kept);
+        self.kept.insert(address(statement), cached);
     }
 }
 
@@ -224,8 +229,8 @@ pub(crate) fn plan(
     };
     let uses = names.uses();
     let reads_clock = !context.is_immutable(&plan);
-    // A plan that has a volatile function is not immutable either. So only a plan that is not kept can have one of the
-    // calls with side effects, whose places are checked below.
+    // A plan that has a volatile function is not immutable either. So only a plan that is not cached can have one of
+    // the calls with side effects, whose places are checked below.
     let keep = !reads_clock && !uses.system && !uses.files;
     if !keep {
         refuse_misplaced_calls(&plan)?;
@@ -303,7 +308,8 @@ fn fields_of(given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
     given.iter().map(|kind| kind.clone().map(|kind| Arc::new(Field::new("", kind, true)))).collect()
 }
 
-/// The types of all parameters, and whether each was given or inferred.
+/// The types of all parameters, and whether `plan` already has them. If not, the caller must plan again with these
+/// types. A parameter whose type cannot be inferred is text.
 pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<(Vec<FieldRef>, bool), SqlError> {
     let (found, have_conflicts) = inferred_types(plan)?;
     let mut types = known;
@@ -463,7 +469,7 @@ fn with_plain_arguments(call: &mut Expr) {
         Expr::Alias(alias) => with_plain_arguments(&mut alias.expr),
         Expr::WindowFunction(function) => {
             for argument in &mut function.params.args {
-                *argument = *number(Box::new(std::mem::take(argument)));
+                *argument = *fold_casts(Box::new(std::mem::take(argument)));
             }
         }
         _ => {}
@@ -472,14 +478,14 @@ fn with_plain_arguments(call: &mut Expr) {
 
 /// LIMIT and OFFSET are plain numbers once their parameters have values, also if they are computed from these.
 fn row_count(expr: Box<Expr>) -> Box<Expr> {
-    let count = number(expr);
+    let count = fold_casts(expr);
     ExprSimplifier::new(SimplifyContext::default()).simplify((*count).clone()).map_or(count, Box::new)
 }
 
 /// Applies the casts of a constant.
-fn number(expr: Box<Expr>) -> Box<Expr> {
+fn fold_casts(expr: Box<Expr>) -> Box<Expr> {
     let Expr::Cast(cast) = *expr else { return expr };
-    match *number(cast.expr) {
+    match *fold_casts(cast.expr) {
         Expr::Literal(value, metadata) => match value.cast_to(cast.field.data_type()) {
             Ok(value) => Box::new(Expr::Literal(value, metadata)),
             Err(_) => Box::new(Expr::Cast(Cast { expr: Box::new(Expr::Literal(value, metadata)), field: cast.field })),

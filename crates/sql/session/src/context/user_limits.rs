@@ -1,14 +1,15 @@
 //! Checks the statements of a session against the limits of its user, so that one user cannot take what all others
 //! need. There are limits on the size and the rate of statements, on their number, and on memory and processor time.
 //!
-//! The limits are read again for each statement, so `ALTER ROLE` also applies to open sessions. The limits on memory and
-//! processor time are passed to the user's account, which interrupts running work.
+//! For example, a user may start 60 statements per minute. A session calls `count_start` for each one, which fails
+//! above that rate, even if other sessions of the user have sent the earlier statements.
 //!
-//! This file extends `ClientConnection` (in `client_connection.rs`), the client of one session. `backend` is its entry
-//! in the list of sessions, with the `identity` that has signed in, so `SET ROLE` does not change the limits.
-//! `listing.shared` is the state of the node, with the server's options. An *account* measures memory and processor
-//! time. `self.account` is shared by all sessions of the user, and each statement opens an `Account` of its own that
-//! also counts for it. A *permit* is one of the user's places for concurrent work.
+//! The usage is therefore counted in one *account* that all sessions of the user share. It is the field `account` of
+//! `ClientConnection`, the client of one session, which this file extends. That account also measures memory and
+//! processor time, and interrupts running work that exceeds their limits.
+//!
+//! The limits are those of the user who has signed in, so `SET ROLE` does not change them. They are read again for each
+//! statement, so `ALTER ROLE` also applies to open sessions.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -44,14 +45,14 @@ impl ClientConnection {
         self.backend.identity.limits()
     }
 
-    /// Opens the account of a statement.
+    /// Opens the account that measures one statement. Its usage also counts for the user, except for an administrator.
     pub fn open_account(&self, limits: &RoleLimits) -> Account {
         let owner = Owner::Statement { pid: self.backend.pid, user: self.name().into(), socket: self.socket };
         if limits.is_administrator() {
             return Account::open(owner);
         }
 
-        self.apply(limits);
+        self.set_account_limits(limits);
         Account::open_for(Some(Arc::clone(&self.account)), owner)
     }
 
@@ -62,7 +63,7 @@ impl ClientConnection {
             return Ok(());
         }
 
-        self.apply(limits);
+        self.set_account_limits(limits);
         if self.account.lacks_processor_time() {
             return Err(interrupted(Interruption::UserProcessorTime));
         }
@@ -93,7 +94,8 @@ impl ClientConnection {
         }
     }
 
-    /// Counts the running statement as only this kind of work, until all its threads have stopped.
+    /// Takes one of the user's places for concurrent statements or subscriptions, or fails if none is free. The running
+    /// statement keeps that *permit*, in place of any earlier one, until all its threads have stopped.
     pub fn count_as(&self, kind: WorkKind, limits: &RoleLimits) -> Result<(), SqlError> {
         let (limit, what) = match kind {
             WorkKind::Statement => (Limit::Statements, "concurrent statements and cursors"),
@@ -117,7 +119,8 @@ impl ClientConnection {
         Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint(hint))
     }
 
-    fn apply(&self, limits: &RoleLimits) {
+    /// Passes the limits on memory and time to the account of the user, which enforces them.
+    fn set_account_limits(&self, limits: &RoleLimits) {
         self.account.set_limits(WorkLimits {
             bytes_max: limits.get(Limit::Memory),
             step_time_max: limits.time(Limit::StatementTime),

@@ -1,17 +1,13 @@
 //! Executes `CREATE VIEW`, `CREATE MATERIALIZED VIEW`, `CREATE TABLE … FROM TOPIC` and `DROP`.
 //!
-//! A new definition is first checked here: a view's query is planned, which also finds the definitions that it depends
-//! on. Its text and these dependencies then become a change, which `pending.rs` proposes to the log or keeps for
-//! `COMMIT`. A table that gets a topic of its own is created in `write/create_table.rs`.
+//! Tables, views and the like are *definitions* in the catalog, which stores their text and what they depend on. For
+//! `CREATE VIEW big AS SELECT * FROM orders WHERE total > 100`, this file plans the query, which checks it and finds
+//! the dependency on `orders`. It passes the text and that dependency to `pending.rs`, which proposes the change to the
+//! log. In a transaction, the change instead waits in `transaction.pending` for `COMMIT`, and only
+//! `session.definitions()` includes it.
 //!
-//! A *scheduled* view is a materialized view with the option `refresh`. It is stored as a table, so its `kind` differs
-//! from the `shown_kind` that statements name. A *keyed* table stores the last row of each key, and keeps it even if
-//! retention removes its record.
-//!
-//! `session.definitions()` is the catalog as the session sees it, with the changes of its open transaction, which are
-//! `transaction.pending`. `session.names()` resolves names and checks the right to read them, and `inspecting` is its
-//! variant for a plan that never runs. `session.at` is the state that the scans of a statement share, and collects its
-//! notices. The *subjects* of a table are the names of its schemas in the schema registry.
+//! `session/dispatch.rs` calls `create_table`, `create_view` and `drop_definitions`. A table that gets a topic of its
+//! own is created in `write/create_table.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,11 +86,14 @@ pub(crate) async fn create_table(session: &mut SessionState, text: &str, name: &
     define_table(session, &statement, Some(notice)).await
 }
 
-/// Adds to a `CREATE TABLE` statement the subjects and schemas that it uses, if the user may read them.
+/// Adds to a `CREATE TABLE` statement the schemas from the schema registry that it uses, and their *subjects* (their
+/// names there). Fails unless the user may read them.
 pub(super) fn with_schemas(privileges: &Privileges, table: &CreateTable) -> Result<CreateTable, SqlError> {
     with_schema_ids(table, &privileges.shared.shard, &|subject| privileges.authorize_schemas(subject))
 }
 
+/// Checks and stores a `CREATE TABLE` that has its columns. Options about its stored rows are not a part of the stored
+/// text, so they become further changes in the same commit.
 async fn define_table(
     session: &mut SessionState,
     statement: &CreateTable,
@@ -132,7 +131,8 @@ async fn define_table(
     Ok(Answer::Done { tag: "CREATE TABLE".to_owned(), notice })
 }
 
-/// For a new table with keys. `None` unless the topic has lost records, whose rows an older table can still have.
+/// The notice for a new *keyed* table, which stores the last row of each key even after retention has removed its
+/// record. `None` unless the topic has already lost records, whose rows the new table then lacks.
 pub(super) fn notice_of_missed_rows(shared: &EngineContext, table: &str, topic: &str) -> Option<String> {
     let id = shared.shard.catalog().topic(topic)?.id;
     (shared.shard.topic_history(id).trimmed > Lsn(0)).then(|| {
@@ -171,6 +171,9 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     let notice = notice_of_other_zone(&session.definitions(), view, zoned.time_zone());
     let view = &zoned;
 
+    // A *scheduled* view is a materialized view that runs its whole query periodically. It is stored as a table, so its
+    // `kind` is `Table`, and only its `shown_kind` is what statements call it. `OR REPLACE` cannot switch between a
+    // scheduled view and an incrementally maintained one.
     let is_scheduled = view.options.contains_key(REFRESH_OPTION);
     let existing = session.definitions().get(&view.name).cloned();
     match existing.filter(|found| view.materialized && found.shown_kind() == DefinitionKind::MaterializedView) {
@@ -190,6 +193,8 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
         return Ok(Answer::Done { tag: tag.to_owned(), notice });
     }
 
+    // `names` resolves the names in the query, and checks the right to read them. This plan never runs, so row
+    // policies are only recorded (`inspecting`).
     let names = Arc::new(session.names().inspecting());
     let (checked, uses) = if view.materialized {
         let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions));
@@ -351,6 +356,8 @@ pub(super) fn check_select(session: &mut SessionState, select: &StoredQuery) -> 
     Ok(planned.uses)
 }
 
+/// Makes the change that creates a definition. Outside a transaction, it then waits for a new materialized view, unless
+/// the setting `daybook.ack` asks for an earlier answer than `durable`.
 pub(super) async fn create_definition(
     session: &mut SessionState,
     create: CreateDefinition,
@@ -411,6 +418,7 @@ async fn drop_each(session: &mut SessionState, drop: &Drop) -> Result<Answer, Sq
     };
     let mut notices = Vec::new();
     for name in &drop.names {
+        // A view with the option `refresh` is dropped as a materialized view, but is stored as a table.
         let kind = match session.definitions().get(name).filter(|found| found.is_scheduled()) {
             Some(view) if kind == view.shown_kind() => view.kind,
             Some(view) => {

@@ -1,16 +1,13 @@
 //! Runs a query on another member if this one does not have all the tables and views that it reads. That happens when
 //! the option `members` places a relation on only some members of a cluster.
 //!
-//! The session stays here: it plans the query, checks the rights, and chooses the position. The other member gets the text,
-//! the parameters, the identity and the settings, and returns rows. Cursors, COPY and INSERT use them like local rows.
+//! For example, a client of member 1 reads the view `totals`, which only member 2 keeps. Member 1 plans the query and
+//! checks the rights. `query.rs` then calls `remote_inputs`, which returns `totals`, and `forward_query`. That sends
+//! the text, the parameters, the identity, the settings and the LSN or time to read at. Member 2 returns rows, and
+//! cursors, `COPY` and `INSERT` use them like local rows.
 //!
-//! A forwarded statement only reads, so it can be sent again until its first rows have arrived. It is never forwarded twice.
-//!
-//! `Planned` is a planned query, and its `uses` list what it reads. A `ViewHandle` stands for the stored rows of a view
-//! or a table. It `is_settled` if this member keeps them and they are not moving to another member, and `is_elsewhere`
-//! if only other members keep them. `Views::is_here` says whether a new statement should read them here.
-//! `forwarded_position` is set if this member has itself received the statement from another one. A `RequestedPosition`
-//! is the LSN or the time to read at, where `Available` means whatever needs no waiting.
+//! A forwarded statement only reads, so it can be sent again until its first rows have arrived. The member that
+//! receives it never forwards it further, but declines it if it lacks an input.
 
 mod dispatch;
 pub(crate) mod feed;
@@ -86,6 +83,7 @@ impl Planned {
         self.handles().any(ViewHandle::is_elsewhere)
     }
 
+    /// The handles of the stored rows of all materialized views and tables that the plan reads.
     fn handles(&self) -> impl Iterator<Item = &ViewHandle> {
         self.uses.views.iter().map(|(_, view)| view).chain(self.uses.tables.iter().map(|table| &table.rows))
     }
@@ -101,9 +99,11 @@ pub(crate) fn remote_inputs(
     if planned.handles().all(ViewHandle::is_settled) {
         return Ok(None);
     }
+    // This member has itself received the statement from another one.
     if session.request.forwarded_position.is_some() {
         return if planned.reads_elsewhere() { Err(declined()) } else { Ok(None) };
     }
+    // These inputs are on other members, or are moving and should already or still be read there.
     let absent = Vec::from_iter(planned.stored_inputs().filter(|input| !session.shared.views.is_here(input)).cloned());
     if absent.is_empty() && !planned.reads_elsewhere() {
         return Ok(None);
@@ -202,6 +202,8 @@ pub(crate) async fn forward_explain(
     Ok(Answer::Rows { schema, rows, tag: RowsTag::Explain })
 }
 
+/// Starts the statement on another member, and returns that member and the stream of rows. The session records the LSN
+/// at which the member has read, as it does for a local query.
 async fn forward_rows(
     session: &mut SessionState,
     statement: RemoteStatement<'_>,
@@ -277,7 +279,7 @@ async fn forward(
 ///
 /// Members that have lost their leader can have stopped at different entries. A *stale* read, which accepts the data
 /// that a member already has, must then still work, so it waits only for the definitions, which include the row
-/// policies.
+/// policies. It requests the position `Available`.
 fn position_for_read(
     shared: &EngineContext,
     settings: &Settings,
@@ -297,6 +299,7 @@ fn position_for_read(
     (RequestedPosition::Available, last_definition.unwrap_or_default())
 }
 
+/// Waits until this member has applied `lsn`.
 async fn reach_log(shared: &EngineContext, settings: &Settings, at: &ReadAt, lsn: Lsn) -> Result<(), SqlError> {
     let notices = at.notices.clone();
     reach(&shared.shard, &Uses::default(), lsn, WaitLimit::new(settings.wait(), &notices)).await

@@ -19,11 +19,6 @@
 //!
 //! For example, `BEGIN; DROP VIEW a; CREATE VIEW a AS SELECT 2; COMMIT` writes one entry, so no other session ever
 //! finds `a` missing. Outside a transaction, a simple `CREATE` or `DROP` is proposed directly, without a draft.
-//!
-//! `session.at` is the state that the scans of a statement share; it also has the temporary objects and the counters of
-//! identity columns. `publish_pending` makes later statements see the last draft. `take_pending` removes and returns
-//! the entries from an index on, so 0 takes all. `session.saw` makes a write visible to the session's later statements.
-//! `explain_placement` sends a notice if the option `members` could not be followed.
 
 pub(crate) mod draft;
 mod rebase;
@@ -65,7 +60,8 @@ use crate::scan::as_of_removed_records::refuse_compacted_versions;
 /// The most changes of one transaction. Each of them keeps a copy of the map of definitions.
 const CHANGES_MAX: usize = 2048;
 
-/// Proposes the change, or keeps it for COMMIT if a transaction is open.
+/// Proposes the change, or keeps it for COMMIT if a transaction is open. The inner result has the names of the dropped
+/// definitions, or a refusal such as "already exists", which the caller may ignore for `IF NOT EXISTS`.
 pub(super) async fn change_definition(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError> {
     if let Change::Drop(drop) = &change {
         refuse_dropped_defaults(&session.definitions(), drop)?;
@@ -113,6 +109,8 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
     };
     // With a low `daybook.ack`, the statement ends before its command is committed, and so has no outcome.
     let Some((lsn, outcome)) = applied else { return Ok(Ok(Vec::new())) };
+    // The later statements of the session must see the change. The client gets a notice if the option `members` of a
+    // definition could not be followed.
     session.saw(lsn).await;
     explain_placement(&session.privileges, &session.at, &before);
     Ok(outcome)
@@ -134,6 +132,8 @@ fn conditional(
     ChangeDefinitions { expected: expected.into_iter().collect(), changes }
 }
 
+/// Makes one change outside a transaction by way of a draft. `take_pending` removes the entries from the given index
+/// on, so here all of them.
 async fn commit_alone(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError> {
     let outcome = defer(session, change)?;
     let pending = take_pending(&session.privileges, &mut session.transaction, &session.at, 0);
@@ -155,10 +155,10 @@ fn involves_temporary(session: &SessionState, change: &Change) -> bool {
 
 /// Like `change_definition`, for changes that take effect together or not at all.
 pub(crate) async fn change_together(session: &mut SessionState, changes: Vec<Change>) -> Result<(), SqlError> {
-    let kept = session.transaction.pending.len();
+    let earlier_count = session.transaction.pending.len();
     for change in changes {
         if let Err(error) = defer(session, change).and_then(|outcome| outcome.map_err(|error| refusal(&error))) {
-            take_pending(&session.privileges, &mut session.transaction, &session.at, kept);
+            take_pending(&session.privileges, &mut session.transaction, &session.at, earlier_count);
             return Err(error);
         }
     }
@@ -170,6 +170,8 @@ pub(crate) async fn change_together(session: &mut SessionState, changes: Vec<Cha
     commit_pending(session, pending).await
 }
 
+/// Applies `change` to a copy of the last draft, adds the owner and the default grants, and appends the result to the
+/// transaction. `publish_pending` then makes the later statements of the session use that draft.
 fn defer(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError> {
     if session.transaction.pending.len() >= CHANGES_MAX {
         let message = format!("a transaction can change at most {CHANGES_MAX} definitions");
@@ -211,6 +213,8 @@ fn defer(session: &mut SessionState, change: Change) -> Result<Outcome, SqlError
     Ok(Ok(dropped))
 }
 
+/// Gives the session its own counters for the identity columns that `change` creates or restarts, because the log does
+/// not have them before the commit.
 fn follow_sequences(transaction: &Transaction, at: &ReadAt, change: &Change, after: &SqlCatalog) {
     let mut sequences = at.sequences.lock();
     let earlier = transaction.pending.len();

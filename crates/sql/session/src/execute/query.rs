@@ -17,20 +17,9 @@
 //!
 //! Finally, the errors and notices of the running query lose the details that its user may not see.
 //!
-//! A *position* is an LSN of the log. A *token* names the LSN of a write that the client wants to see. With the token
-//! `sources`, a query first waits until its sources have copied what their databases have committed. `kind` is the
-//! parsed statement, and identifies its plan in the cache. `session.at` is the state that the session shares with the
-//! scans and functions inside its plans.
-//!
-//! Sources affect a query in two more ways. While a table or a view processes a large change of a source, the query may
-//! omit that change and read at an earlier LSN (`read/earlier_lsn.rs`). And after a migration in the source's database,
-//! a column can lack its values for a while. `values_from` is then `None`.
-//!
-//! A `Planned` (`plan.rs`) is an optimized plan. Its `uses` lists its inputs, and `uses.stored()` are those that keep
-//! their rows on disk: materialized views and tables with a key. These follow the log in the background, in *steps*
-//! that can skip LSNs. A *cut* is an LSN with the end offsets of the partitions. `session.reads` remembers which
-//! changes of sources the session has seen, so that no later query omits them. A table that a source copies is
-//! *captured*.
+//! A *position* is the LSN of the log at which the query reads all its inputs. A client that has written at LSN 900 can
+//! set that LSN as its *token*, and its query then waits until the inputs have reached it. `session/dispatch.rs` calls
+//! `select` and `copy` with the parsed statement `kind`, whose address identifies its plan in the cache.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -100,6 +89,7 @@ pub(super) async fn select_planned(
     query: &QueryStatement,
     parameters: &[ScalarValue],
 ) -> Result<Answer, SqlError> {
+    // The planner needs a constant in `ROWS $1 PRECEDING`, so a copy of such a query is planned with the values.
     let copy = planned.lacks_frame_offsets.then(|| with_frame_offsets(query, parameters)).transpose()?;
     let (kind, query) = copy.as_ref().map_or((kind, query), |(kind, query)| (kind, query));
     if copy.is_some() {
@@ -195,8 +185,8 @@ pub(crate) fn plan_query(
     Ok(planned)
 }
 
-/// Waits for the sources behind `query`, if the token says so. Call it before `plan_query`, because a source
-/// can alter its tables meanwhile.
+/// If the token is `sources`, waits until the sources behind `query` have copied what their databases have committed.
+/// Call it before `plan_query`, because a source can alter its tables meanwhile.
 pub(crate) async fn wait_for_query(
     session: &mut SessionState,
     kind: &Arc<Kind>,
@@ -210,7 +200,8 @@ pub(crate) async fn wait_for_query(
     Box::pin(wait_for_inputs(session, &planned.uses)).await
 }
 
-/// Like [`plan_query`], but waits briefly while a policy or a view reads a column whose values a source still has to deliver.
+/// Like [`plan_query`], but waits briefly while a policy or a view reads a column that lacks its values (`values_from`
+/// is `None`). That happens after a migration in the database that a source copies.
 pub(crate) async fn plan_with_values(
     session: &mut SessionState,
     kind: &Arc<Kind>,
@@ -308,6 +299,7 @@ pub(super) async fn unlocked_rows(
         }
     };
 
+    // `session.reads` remembers which changes of sources the session has seen, so that no later query omits them.
     let earlier = earliest.map(|lsn| (lsn, session.reads.required(&session.shared, &planned)));
     let statement = RemoteStatement { inputs, text: query.text.clone(), parameters, wanted, earlier };
     let rows = Box::pin(forward_query(session, &planned, statement, purpose)).await?;
@@ -325,13 +317,19 @@ pub(super) fn begin_read(
     session.shared.awaited_sources.start(session.shared.shard.applied());
     let is_plain_read = matches!(purpose, Purpose::Read) && !wanted.is_as_of();
     let earliest = if is_plain_read { earliest_lsn(session, planned) } else { None };
+    // The query can read before the session's last LSN, but `daybook.last_token` must not go back.
     if earliest.is_some() {
         session.token_lsn_min = session.token_lsn_min.max(session.last_lsn.unwrap_or_default());
     }
     earliest
 }
 
-/// The LSN that a query must include even if it omits recent changes of sources. `None` if the session lets it omit none.
+/// The LSN that a query must include even if it omits recent changes of sources. `None` if the session lets it omit
+/// none.
+///
+/// While a table or a view processes a large change of a source, a query may read at an LSN before that change instead
+/// of waiting (`read/earlier_lsn.rs`). This concerns only plans with *captured* tables, which a source copies from
+/// another database.
 fn earliest_lsn(session: &SessionState, planned: &Planned) -> Option<Lsn> {
     if session.request.forwarded_position.is_some() {
         return session.request.forwarded_earliest;
@@ -434,6 +432,8 @@ fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
     !planned.is_rebuilt && (has_replaced_view || has_altered_table || has_old_restrictions)
 }
 
+/// The check that a read of the past needs no records that were removed. With `daybook.partial_history`, it sends a
+/// notice instead of failing.
 fn past_read(shared: &EngineContext, settings: &Settings, at: &ReadAt, is_rebuild: bool) -> PastRead {
     let shard = shared.shard.clone();
     let relations = at.scanned.lock().clone();
@@ -450,9 +450,10 @@ pub(super) fn current_lsn(session: &SessionState, planned: &Planned, wanted: Req
         return None;
     }
 
+    // These are the materialized views and the tables with a key, which follow the log in the background.
     let inputs = planned.uses.stored();
     let lowest = inputs.clone().map(ViewHandle::latest).min()?;
-    // An input that combines steps can have skipped the LSN of another one.
+    // An input can apply several entries at once, and so can have skipped the LSN of another input.
     let lsn = if inputs.clone().count() > 1 { last_common(inputs, lowest)? } else { lowest };
     let is_wanted = match wanted {
         RequestedPosition::AtLeast(min) => (min..=session.shared.shard.applied()).contains(&lsn),

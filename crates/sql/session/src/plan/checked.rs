@@ -8,12 +8,9 @@
 //! Invariant: only [`Planned::check`] gives access to the operators of a plan. A subscription has no single position, so it
 //! calls [`check_inputs`] for each batch.
 //!
-//! This file also extends `Planned` (`plan.rs`), an optimized plan with what it depends on. `definitions` is the
-//! catalog with which it was made, and `policies` the row policies that it contains. In `uses`, `reads` is what the
-//! query names, and `view_inputs` is what its views read. `columns_of_views` and `policies.columns` are the columns
-//! that its plain views and its policies read in tables which a source copies. A *position* is the LSN at which a query
-//! reads, and `ReadAt` has the session's current definitions. A view is *stopped* while its owner lacks a right on an
-//! input.
+//! The *position* of a statement is the LSN at which it reads. `Planned` (`plan.rs`) is an optimized plan, together
+//! with the catalog in which it was made (`definitions`), its inputs (`uses`) and its row policies. The check compares
+//! these with the present catalog and rights.
 
 use std::sync::Arc;
 
@@ -121,6 +118,9 @@ impl Planned {
     }
 
     /// The part of [`Self::check`] for earlier versions of rows. It does not depend on the position.
+    ///
+    /// `AS OF` and `row_versions` can show rows that a view or a policy hides now. So they can need further rights on
+    /// `view_inputs`, the relations behind the views and policies of the query.
     pub fn authorize_past(&self, privileges: &Privileges, is_past: bool) -> Result<(), SqlError> {
         if is_past {
             privileges.authorize_history(&self.uses.view_inputs)
@@ -161,6 +161,8 @@ impl Planned {
         Some(self.policies.columns.values_from()?.max(self.columns_of_views.values_from()?))
     }
 
+    /// Fails if a plain view or a policy of the plan reads a column that a migration in a source's database has changed
+    /// since planning, or has left without values at `lsn`.
     fn check_values(&self, current: &SqlCatalog, lsn: Lsn, is_past: bool) -> Result<(), SqlError> {
         if !self.columns_of_views.are_current(current) {
             return Err(changed_restrictions());

@@ -21,11 +21,8 @@
 //! Invariant: the test uses conditions above a barrier only if the policy is known to allow the rows. Otherwise a user
 //! could find the values of a hidden row, by trying which conditions make the query fail.
 //!
-//! The test is attached to the `ViewHandle` through which a scan reads stored rows. `needing` sets it, `reading_only`
-//! restricts failures to the columns that the scan reads, and `fails_at` says whether a read would still fail.
-//! `AffectedRows` has the known values of the bad rows, and an `Effect` computes the known values after a projection.
-//! In a join, the side with the scan is called *inner*, the other one *outer*, and a *partner* is a matching row.
-//! `needs_only_partners` is true if an inner row without a partner has no effect on the result.
+//! `read.rs` calls `with_needed_rows_at` for a query whose inputs have bad rows, and subscriptions call
+//! `with_needed_rows`.
 
 use std::sync::Arc;
 
@@ -54,6 +51,7 @@ use crate::scan::row_versions::VersionScan;
 enum NodeEffect {
     /// A condition that the row must satisfy. It is `None` if the row's own values cannot decide it.
     Condition(Option<Arc<dyn PhysicalExpr>>, SchemaRef),
+    /// A projection. `effect` computes the known values of its output from those of its input.
     Columns {
         effect: Effect,
         input: SchemaRef,
@@ -62,6 +60,7 @@ enum NodeEffect {
     Barrier,
 }
 
+/// Walks a plan, and gives each scan its test.
 struct Marker<'a> {
     context: &'a QueryContext,
     /// If set, a scan that would fail at this LSN also uses subqueries and the other sides of joins.
@@ -75,7 +74,7 @@ type Ancestor = (LogicalPlan, usize);
 
 /// Gives each scan of `plan` its test of needed rows. It runs no subquery, so the returned plan is valid at every LSN.
 pub(crate) fn with_needed_rows(plan: LogicalPlan, context: &QueryContext) -> Result<LogicalPlan, SqlError> {
-    Marker { context, at: None, subplans: Vec::new() }.mark_all(plan)
+    Marker { context, at: None, subplans: Vec::new() }.add_tests(plan)
 }
 
 /// Like [`with_needed_rows`], for a query that reads at the LSN `at`. If a scan would still fail, this first runs small
@@ -86,113 +85,121 @@ pub(crate) async fn with_needed_rows_at(
     at: Lsn,
 ) -> Result<LogicalPlan, SqlError> {
     let mut marker = Marker { context, at: Some(at), subplans: Vec::new() };
-    let marked = marker.mark_all(plan.clone())?;
+    let tested = marker.add_tests(plan.clone())?;
     if marker.subplans.is_empty() {
-        return Ok(marked);
+        return Ok(tested);
     }
 
     for (subplan, rows) in marker.subplans.iter_mut().take(JOINS_MAX) {
         let subplan = with_needed_rows(LogicalPlan::clone(subplan), context)?;
         *rows = few_rows(&subplan, OUTER_ROWS_MAX, context).await;
     }
-    marker.mark_all(plan)
+    marker.add_tests(plan)
 }
 
 impl Marker<'_> {
-    fn mark_all(&mut self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        Ok(self.mark(plan, &mut Vec::new()).map_err(to_sql_error)?.data)
+    fn add_tests(&mut self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        Ok(self.add_tests_below(plan, &mut Vec::new()).map_err(to_sql_error)?.data)
     }
 
-    fn mark(&mut self, plan: LogicalPlan, above: &mut Vec<Ancestor>) -> Result<Transformed<LogicalPlan>> {
+    /// Gives each scan in `plan` its test. `above` is the path from the root to `plan`.
+    fn add_tests_below(&mut self, plan: LogicalPlan, above: &mut Vec<Ancestor>) -> Result<Transformed<LogicalPlan>> {
         if let LogicalPlan::TableScan(scan) = &plan {
-            let marked = self.marked_scan(scan, above).map(LogicalPlan::TableScan);
-            return Ok(marked.map_or_else(|| Transformed::no(plan), Transformed::yes));
+            let tested = self.scan_with_test(scan, above).map(LogicalPlan::TableScan);
+            return Ok(tested.map_or_else(|| Transformed::no(plan), Transformed::yes));
         }
 
         let depth = above.len();
         above.push((plan.clone(), 0));
-        let marked = plan.map_children(on_plan(&mut |input| {
-            let marked = self.mark(input, above);
+        let tested = plan.map_children(on_plan(&mut |input| {
+            let tested = self.add_tests_below(input, above);
             above[depth].1 += 1;
-            marked
+            tested
         }))?;
         above.pop();
-        marked.transform_data(|plan| plan.map_subqueries(on_plan(&mut |subquery| self.mark(subquery, &mut Vec::new()))))
+        tested.transform_data(|plan| {
+            plan.map_subqueries(on_plan(&mut |subquery| self.add_tests_below(subquery, &mut Vec::new())))
+        })
     }
 
-    fn marked_scan(&mut self, scan: &TableScan, above: &[Ancestor]) -> Option<TableScan> {
+    fn scan_with_test(&mut self, scan: &TableScan, above: &[Ancestor]) -> Option<TableScan> {
         let provider = source_as_provider(&scan.source).ok()?;
-        let marked: Arc<dyn TableProvider> = if let Some(stored) = provider.downcast_ref::<ViewScan>() {
-            Arc::new(ViewScan { view: self.marked_handle(stored.view.clone(), scan, above), ..stored.clone() })
+        let tested: Arc<dyn TableProvider> = if let Some(stored) = provider.downcast_ref::<ViewScan>() {
+            Arc::new(ViewScan { view: self.with_cheapest_test(stored.view.clone(), scan, above), ..stored.clone() })
         } else if let Some(versions) = provider.downcast_ref::<VersionScan>() {
             let mut versions = versions.clone();
-            versions.table.rows = self.marked_handle(versions.table.rows.clone(), scan, above);
+            versions.table.rows = self.with_cheapest_test(versions.table.rows.clone(), scan, above);
             Arc::new(versions)
         } else {
             let topic = provider.downcast_ref::<TopicScan>()?;
             let table = topic.stored.as_ref()?;
             // The conditions cannot be tested with stored rows that have other columns than the scan.
             let stored = table.with_rows(|rows| match table.has_same_rows {
-                true => self.marked_handle(rows, scan, above),
-                false => self.handle(rows, scan, above),
+                true => self.with_cheapest_test(rows, scan, above),
+                false => self.with_test(rows, scan, above),
             });
             Arc::new(TopicScan { stored: Some(stored), ..topic.clone() })
         };
-        Some(TableScan { source: provider_as_source(marked), ..scan.clone() })
+        Some(TableScan { source: provider_as_source(tested), ..scan.clone() })
     }
 
-    fn marked_handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+    fn with_cheapest_test(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
         // The first test runs no subquery. Only if the scan would still fail with it, the second one requests those.
-        let view = Marker { context: self.context, at: None, subplans: Vec::new() }.handle(view, scan, above);
-        if self.at.is_some_and(|at| view.fails_at(at)) { self.handle(view, scan, above) } else { view }
+        let view = Marker { context: self.context, at: None, subplans: Vec::new() }.with_test(view, scan, above);
+        if self.at.is_some_and(|at| view.fails_at(at)) { self.with_test(view, scan, above) } else { view }
     }
 
-    fn handle(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
+    /// Attaches the test to `view`, the handle through which `scan` reads its stored rows. Failures in columns that the
+    /// scan does not read are ignored too.
+    fn with_test(&mut self, view: ViewHandle, scan: &TableScan, above: &[Ancestor]) -> ViewHandle {
         let view = view.reading_only(scan.projection.as_deref());
         // With a limit in the scan, a bad row also decides which other rows are returned, so it is always needed.
         if scan.fetch.is_some() || scan.skip.is_some() {
             return view;
         }
 
-        let mut steps = Vec::new();
+        let mut effects = Vec::new();
         if let Some(columns) = &scan.projection {
             let effect = Effect::copying(columns.iter().copied().enumerate());
             let output = Arc::clone(scan.projected_schema.inner());
-            steps.push(NodeEffect::Columns { effect, input: scan.source.schema(), output });
+            effects.push(NodeEffect::Columns { effect, input: scan.source.schema(), output });
         }
         for (node, input) in above.iter().rev() {
-            if !self.add_steps(node, *input, &mut steps) {
+            if !self.add_effects(node, *input, &mut effects) {
                 break;
             }
         }
 
-        let last_condition = steps.iter().rposition(|step| matches!(step, NodeEffect::Condition(Some(_), _)));
-        steps.truncate(last_condition.map_or(0, |last| last + 1));
-        view.needing(Arc::new(move |rows: &AffectedRows| can_pass(&steps, rows).unwrap_or(true)))
+        let last_condition =
+            effects.iter().rposition(|node_effect| matches!(node_effect, NodeEffect::Condition(Some(_), _)));
+        effects.truncate(last_condition.map_or(0, |last| last + 1));
+        view.needing(Arc::new(move |rows: &AffectedRows| can_pass(&effects, rows).unwrap_or(true)))
     }
 
-    /// Appends to `steps` what `node` does with the rows of its input number `input`. Returns false if the values of a
-    /// row cannot be followed beyond `node`.
-    fn add_steps(&mut self, node: &LogicalPlan, input: usize, steps: &mut Vec<NodeEffect>) -> bool {
+    /// Appends to `effects` what `node` does with the rows of its input number `input`. Returns false if the values of
+    /// a row cannot be followed beyond `node`.
+    fn add_effects(&mut self, node: &LogicalPlan, input: usize, effects: &mut Vec<NodeEffect>) -> bool {
         match node {
             LogicalPlan::Filter(filter) => {
                 for condition in split_conjunction(&filter.predicate) {
                     let schema = filter.input.schema();
-                    steps.push(NodeEffect::Condition(self.compile(condition, schema), Arc::clone(schema.inner())));
+                    effects.push(NodeEffect::Condition(self.compile(condition, schema), Arc::clone(schema.inner())));
                 }
             }
             LogicalPlan::Projection(projection) => {
-                steps.push(self.columns(&projection.expr, projection.input.schema(), &projection.schema));
+                effects.push(self.columns(&projection.expr, projection.input.schema(), &projection.schema));
             }
-            LogicalPlan::Join(join) => return self.add_join_steps(join, input == 0, steps),
+            LogicalPlan::Join(join) => return self.add_join_effects(join, input == 0, effects),
             LogicalPlan::SubqueryAlias(_) => {}
-            _ if is_barrier(node) => steps.push(NodeEffect::Barrier),
+            _ if is_barrier(node) => effects.push(NodeEffect::Barrier),
             _ => return false,
         }
         true
     }
 
-    fn add_join_steps(&mut self, join: &Join, is_left: bool, steps: &mut Vec<NodeEffect>) -> bool {
+    /// Like `add_effects`, for a join. Here, the side with the scan is called *inner*, and the other one *outer*. A
+    /// *partner* is a matching row of the outer side.
+    fn add_join_effects(&mut self, join: &Join, is_left: bool, effects: &mut Vec<NodeEffect>) -> bool {
         use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi};
         let sides = if is_left { Sides::OuterIsRight } else { Sides::OuterIsLeft };
         let schema = sides.order(&join.left, &join.right).1.schema();
@@ -205,18 +212,18 @@ impl Marker<'_> {
         if is_left && join.join_type == LeftMark && is_one_equality {
             let mark = self.has_partner(join, sides).map(Expr::is_true);
             let values = Vec::from_iter(schema.columns().into_iter().map(Expr::Column).chain(mark));
-            steps.push(self.columns(&values, schema, &join.schema));
+            effects.push(self.columns(&values, schema, &join.schema));
             return true;
         }
 
         if sides.needs_only_partners(join) {
             let condition = self.has_partner(join, sides).and_then(|condition| self.compile(&condition, schema));
-            steps.push(NodeEffect::Condition(condition, Arc::clone(schema.inner())));
+            effects.push(NodeEffect::Condition(condition, Arc::clone(schema.inner())));
         }
         // The list of partners does not prove that the row passes this join. An undecided condition records that, so
         // that the test does not continue above a barrier.
         if join.join_type != LeftSemi || !is_one_equality {
-            steps.push(NodeEffect::Condition(None, Arc::clone(schema.inner())));
+            effects.push(NodeEffect::Condition(None, Arc::clone(schema.inner())));
         }
         is_left && matches!(join.join_type, Inner | Left | LeftAnti | LeftMark | LeftSemi)
     }
@@ -270,11 +277,12 @@ impl Marker<'_> {
     }
 }
 
-fn can_pass(steps: &[NodeEffect], rows: &AffectedRows) -> Result<bool, DataflowError> {
+/// The test itself: whether bad rows with the known values `rows` can pass all `effects`.
+fn can_pass(effects: &[NodeEffect], rows: &AffectedRows) -> Result<bool, DataflowError> {
     let mut rows = rows.clone();
     let mut is_certain = true;
-    for step in steps {
-        match step {
+    for node_effect in effects {
+        match node_effect {
             NodeEffect::Condition(Some(condition), schema) => match rows.satisfy(condition, schema)? {
                 Some(false) => return Ok(false),
                 Some(true) => {}

@@ -1,15 +1,15 @@
-//! Reads a table without a key inside a transaction that has updated or deleted some of its rows. In such a table, a
-//! row is removed by a record that repeats its values. The table's *envelope* says whether it obeys such records, and
-//! the transaction itself can have changed that.
+//! Reads a table without a key inside a transaction that has updated or deleted some of its rows.
 //!
-//! The committed rows are read as the log defines the table, even if the transaction knows it with another envelope. The
-//! records of the transaction are then applied to them.
+//! In such a table, a row is removed by a record that repeats its values. Suppose that the committed rows are `(1)`,
+//! `(1)` and `(2)`, and the transaction has run `UPDATE t SET a = 3 WHERE a = 2`. Its uncommitted records remove `(2)`
+//! and add `(3)`. So the scan reads the committed rows, omits one `(2)`, and appends `(3)`.
 //!
-//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table. `relation` is the definition
-//! as the transaction knows it, `stored` the rows that are kept on disk, and `limit` is set if only the first rows are
-//! needed. `scan_rows` is the ordinary scan. `Uncommitted` has the records of the transaction, and `OwnChanges` turns
-//! them into removed and added rows. In a definition, `has_removals` means the envelope `CHANGES`, and `converted` is
-//! the LSN at which the table got it, or `UNCOMMITTED` if the open transaction has done that.
+//! The *envelope* of a table says whether it obeys such records: `CHANGES` does (`has_removals`), and `APPEND` does
+//! not. The transaction can know another envelope than the log. The committed rows are always read with that of the
+//! log.
+//!
+//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table. Each scan tries
+//! `scan_with_removals` first, and passes the records of its transaction as `uncommitted`.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ struct ChangedRows {
 }
 
 impl TopicScan {
-    /// `None` if [`Self::scan_rows`] has the right rows.
+    /// The plan for the rows as the transaction sees them. `None` if the ordinary scan already has the right rows.
     pub(crate) async fn scan_with_removals(
         &self,
         state: &dyn Session,
@@ -82,6 +82,7 @@ impl TopicScan {
     ///
     /// The position of the statement is chosen already, so the log includes each conversion before that position.
     fn with_envelope_of_log(&self, table: &TableDefinition) -> Option<TableDefinition> {
+        // `converted` is the LSN of the conversion, which has none yet if the open transaction has made it.
         let is_converting = table.converted == UNCOMMITTED;
         let is_appended = table.envelope == Envelope::Append && table.own_topic.is_some() && !table.is_late_rows;
         if !is_converting && !is_appended {

@@ -5,12 +5,12 @@
 //! stored rows cannot be used: for example, if they do not reach back to the position, or have other columns than the
 //! statement.
 //!
-//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table. `stored` is the handle of its
-//! stored rows. These follow the log in the background, and `reach` and `reach_rows` wait until they have an LSN.
-//! `lookup` finds rows by key without that wait, and `limit` is set if only the first rows in an order are needed. `at`
-//! has the position of the statement and its flags: `may_choose_again` means that the statement tries a later position
-//! after the internal error `PASSED`, and `may_plan_again` that it is planned again after a migration. A value is
-//! *unfit* if its column cannot store it.
+//! For example, the stored rows are `(1, 'a')` and `(2, 'b')`, and the transaction has updated key 2 to `'c'`. The scan
+//! waits until the stored rows, which follow the log in the background, have reached the LSN of the statement. It reads
+//! them, omits key 2, and appends `(2, 'c')`.
+//!
+//! This file extends `TopicScan` (`relations.rs`), the DataFusion table for a SQL table, which calls `scan_table` when
+//! the physical plan is built. Its field `at` has that LSN, the *position*, and the other state of the statement.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +72,7 @@ impl TopicScan {
         uncommitted: Option<&Arc<dyn Uncommitted>>,
         (projection, filters): (Option<&[usize]>, &[Expr]),
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        // If the filters give the whole primary key, `lookup` can find the rows without waiting for the stored ones.
         let keys = key_values(state, definition, filters);
         let is_as_of = self.at.is_as_of.load(Ordering::Relaxed);
         if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
@@ -90,30 +91,35 @@ impl TopicScan {
             return Ok(None);
         }
         let Some(table) = &self.stored else {
-            return self.replay(definition, "its stored rows are suspended");
+            return self.fall_back_to_replay(definition, "its stored rows are suspended");
         };
         if !table.has_same_rows {
-            return self.replay(definition, "the transaction has changed its columns; COMMIT that first");
+            return self.fall_back_to_replay(definition, "the transaction has changed its columns; COMMIT that first");
         }
 
         let own = match (uncommitted, &self.lookup) {
             (None, _) => None,
             (Some(uncommitted), Some(lookup)) => Some(self.own_rows(state, &lookup.table, uncommitted).await?),
             (Some(_), None) => {
-                return self.replay(definition, "the transaction has written to its topic; COMMIT that first");
+                return self
+                    .fall_back_to_replay(definition, "the transaction has written to its topic; COMMIT that first");
             }
         };
 
-        // An unfit value fails the scan only if the query reads its column.
+        // A value that does not fit its column (an *unfit* one) fails the scan only if the query reads that column.
         let table = &table.with_rows(|rows| rows.reading_only(projection));
         let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
             Ok(stored) => stored,
             // The table no longer retains the position, or has applied it in one step together with later entries.
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
+                // After the internal error `PASSED`, the statement tries a later position.
                 if self.at.may_choose_again.load(Ordering::Relaxed) {
                     return Err(external(SqlError::new(PASSED, error.to_string())));
                 }
-                return self.replay(definition, "its changes since then are no longer retained; use a new transaction");
+                return self.fall_back_to_replay(
+                    definition,
+                    "its changes since then are no longer retained; use a new transaction",
+                );
             }
             // After a migration, the stored table stops and is opened again with the new columns. Planning the
             // statement again is much faster than a replay.
@@ -125,10 +131,10 @@ impl TopicScan {
                 return Err(external(error.with_hint("run the statement again")));
             }
             Err(SnapshotError::Stalled { reason: cause, .. } | SnapshotError::Unreadable { cause, .. }) => {
-                return self.replay(definition, &cause);
+                return self.fall_back_to_replay(definition, &cause);
             }
             Err(error @ SnapshotError::Unfit { .. }) => return Err(external(table_error(&definition.name, error))),
-            Err(_) => return self.replay(definition, "it was dropped"),
+            Err(_) => return self.fall_back_to_replay(definition, "it was dropped"),
         };
         self.report_omitted(table);
 
@@ -169,7 +175,9 @@ impl TopicScan {
         }
     }
 
-    /// The transaction can hide any number of stored rows, so with `has_own_rows` their first rows are not enough.
+    /// Waits for the position, and reads by `keys`, else by an index, else all rows. `self.limit` is set if the query
+    /// needs only the first rows in an order. It is ignored with `has_own_rows`, because the transaction can hide any
+    /// number of them.
     async fn stored_rows(
         &self,
         state: &dyn Session,
@@ -205,8 +213,9 @@ impl TopicScan {
         }
     }
 
-    /// Allows a replay, unless the table has rows whose records are gone. `cause` says why those rows cannot be read.
-    fn replay<T>(&self, table: &TableDefinition, cause: &str) -> Result<Option<T>> {
+    /// Returns `None`, so that the caller replays the topic. Fails instead if the table has rows whose records are
+    /// gone. `cause` says why the stored rows cannot be read.
+    fn fall_back_to_replay<T>(&self, table: &TableDefinition, cause: &str) -> Result<Option<T>> {
         let topic = self.shard.catalog().topic(&table.topic).map(|topic| topic.id);
         let has_lost_records =
             topic.is_some_and(|topic| last_loss(table, &self.shard.topic_history(topic)) > table.stored_since());

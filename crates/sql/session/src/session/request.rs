@@ -5,15 +5,13 @@
 //! Some statements cannot be part of a transaction. A request may combine them only with statements that add something new,
 //! which are then committed before them.
 //!
-//! The `Effect` of a statement says which case applies. `Adds` only creates something new, and `Changes` writes rows,
-//! or changes what exists. `ChangesConnector`, such as `ALTER SOURCE`, cannot be rolled back. `NeedsCommit`, such as
-//! waiting for a sink, cannot work with uncommitted changes.
+//! For example, in `CREATE TABLE t …; ALTER SOURCE s …`, the first statement has the `Effect` `Adds`, and the second
+//! has `ChangesConnector`, which no rollback can undo. So the table is committed before the source is altered. `DELETE
+//! FROM t; ALTER SOURCE s …` is refused, because the first effect is `Changes`. The same holds for `NeedsCommit`, the
+//! effect of a statement that cannot work with uncommitted changes, such as waiting for a sink.
 //!
-//! This file extends `Session` (`session.rs`), which serves one connection. In `state.transaction`, `is_implicit` means
-//! that no `BEGIN` has opened it, and `has_added` and `has_changed` record which of these effects it has had. In
-//! `state.request`, `is_pipelined` means that more statements can follow, and `is_partly_committed` that a failure no
-//! longer undoes everything, which the error then says. `execute_resolved` authorizes and runs one statement. A
-//! *connector* is a source or a sink.
+//! The methods extend `Session` (`session.rs`), which serves one connection. The protocol calls `check_request` before
+//! a query string, and `end_pipeline` after a request. Each statement passes through `execute_in_request`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -88,6 +86,7 @@ impl Session {
         let effect = statement.effect(self.prepared.by_name());
         refuse_in_read_only(&self.state, statement, effect)?;
 
+        // A *block* is a transaction that `BEGIN` has opened. There, the statement itself decides whether it can run.
         let runs_alone =
             matches!(effect, Effect::NeedsCommit | Effect::ChangesConnector) && !self.state.transaction.is_in_block();
         let answer = if runs_alone {
@@ -104,6 +103,8 @@ impl Session {
         Ok(answer)
     }
 
+    /// Runs a statement in the open transaction, or in a new implicit one if more statements can follow. An implicit
+    /// transaction records its effects for `execute_alone`.
     async fn execute_in_transaction(
         &mut self,
         statement: &Statement,
@@ -131,7 +132,8 @@ impl Session {
         Ok(answer)
     }
 
-    /// Runs a statement outside the implicit transaction, whose modes and settings then apply to the rest of the request.
+    /// Commits the implicit transaction, runs the statement, and begins a new one with the same modes if the request
+    /// continues. `is_partly_committed` makes a later error say that not everything was undone.
     async fn execute_alone(
         &mut self,
         statement: &Statement,

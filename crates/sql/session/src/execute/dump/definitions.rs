@@ -1,19 +1,16 @@
-//! The statements of a dump that create definitions, and the topics that these use.
+//! Writes the part of `SHOW DUMP` that creates the tables, views, sources, sinks and other *definitions*, and their
+//! topics. A dump is a SQL script that recreates them on an empty server.
 //!
-//! Most definitions are printed from their stored statements. This file adds what is stored beside them, such as
-//! indexes, comments and the positions of sequences. It also removes what has no meaning on another server, such as
-//! ids.
+//! The stored `CREATE` statement of a definition is not enough for that. It can have old names and ids of this server,
+//! and indexes, comments and the positions of sequences are stored beside it. For example, take a table `orders` whose
+//! serial column has reached 41, and whose topic has grown to 4 partitions:
 //!
-//! `Dump` (in `dump.rs`) collects the script. With `is_project`, it writes files for `daybook apply` instead, which
-//! have no secrets, no positions of sequences and no changes of topics. A *captured* table is the copy that a source
-//! keeps of an *upstream* table in another database. A *mirror* is a source that copies topics, and it is *promoted*
-//! when that has ended for good. Captured tables know their source by its `first_name`, which a rename does not change.
+//! - `create` writes `CREATE TABLE orders …`, and `ALTER TOPIC OF TABLE orders SET (partitions = 4)`.
+//! - `details` writes `SELECT setval(…, 41, true)`.
 //!
-//! The other fields of `Dump` are the `session` of the administrator, the catalog `definitions`, and `with_secrets`.
-//! `statement` and `comment` append to the script. A definition's `spelled` and `shown` forms have the present names of
-//! all that it refers to. Its `shown_kind` is the kind that statements name: a view with the option `refresh` is stored
-//! as a table. Its `label` is the option `members`. A *changelog* is a topic to which a materialized view writes its
-//! changes. A source `takes` the upstream tables that its options select.
+//! `dump.rs` calls these methods for each definition, after those that it needs. They extend `Dump`, whose `statement`
+//! and `comment` append to the script. With `is_project`, the script is for `daybook apply` instead, and has no
+//! secrets, no positions of sequences and no changes of topics.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +32,8 @@ use super::{Dump, literal, object_in_sql, sql_name};
 use crate::execute::write::create_table::first_configs;
 
 impl Dump<'_> {
-    /// Returns false if the definition is omitted.
+    /// Adds the `CREATE` statement of `item`, with the present names of all that it refers to (its `spelled` or `shown`
+    /// form). Returns false if the definition is omitted.
     pub(super) fn create(&mut self, item: &CatalogItem) -> Result<bool, SqlError> {
         let kinds = &self.session.shared.options.source_kinds;
         let text = match item.shown_kind() {
@@ -46,6 +44,7 @@ impl Dump<'_> {
             }
             DefinitionKind::Source => {
                 let source = item.source(kinds)?;
+                // A source that mirrors topics is *promoted* when it has stopped copying for good.
                 if source.promotion == Promotion::Done {
                     self.comment(&format!("The source {} is omitted, because it is promoted.", item.name));
                     return Ok(false);
@@ -148,12 +147,14 @@ impl Dump<'_> {
         true
     }
 
+    /// Whether the dump omits the view that `policy` protects, because that view needs a dropped column.
     fn lacks_relation_of(&self, policy: &CatalogItem) -> bool {
         let relation = policy.as_policy().and_then(|(relation, _)| self.definitions.get(relation));
         relation.is_some_and(|relation| self.definitions.check_columns(relation).is_err())
     }
 
-    /// The topics that definitions read or write, unless a table, a mirror or the server creates them.
+    /// Adds `CREATE TOPIC` for the topics that definitions read or write, including the *changelogs* to which
+    /// materialized views write their changes. It omits those that a table, a mirroring source or the server creates.
     pub(super) fn topics(&mut self) {
         let all = self.definitions;
         let mut used = BTreeSet::new();
@@ -258,7 +259,8 @@ impl Dump<'_> {
         sql_name(self.definitions, item)
     }
 
-    /// A table that no source fills any more becomes an ordinary table over its topic.
+    /// The statement for a *captured* table, the copy that a source keeps of an *upstream* table in another database.
+    /// If no source fills it any more, it becomes an ordinary table over its topic.
     fn captured_table(&self, item: &CatalogItem, table: &CapturedTable) -> String {
         let Some(source) = self.source_of(table) else { return table.statement(&item.name) };
 
@@ -279,6 +281,8 @@ impl Dump<'_> {
         source.with_present_names(&Vec::from_iter(listed.chain(followed.map(|table| &table.upstream))))
     }
 
+    /// The source that still fills `table`, which means that its options select (`takes`) the upstream table. The table
+    /// knows its source by the `first_name`, which a rename does not change.
     fn source_of(&self, table: &CapturedTable) -> Option<&SourceDefinition> {
         let kinds = &self.session.shared.options.source_kinds;
         let mut sources = self.definitions.of_kind(DefinitionKind::Source).filter_map(|item| item.source(kinds).ok());

@@ -8,14 +8,9 @@
 //! definitions, like a rebase in git. The log's state machine still refuses a commit whose definitions have changed
 //! after that.
 //!
-//! Each [`Pending`] is the change of one statement, with the *draft* after it: the transaction's private copy of the
-//! catalog. The `base` of a draft is the catalog from which it was copied.
-//!
-//! This file extends `Change` (in `open_transaction/definition_change.rs`), which is what one statement does to the
-//! catalog. `apply` repeats it on a draft. The `annotations` of a `Pending` are the owners, grants and properties that
-//! were added after it. `AllowRemovals` lets an append-only table have updates and deletes. A `Turn` is a lock on the
-//! `names` of the dependents, which `commit_turns` gives to one commit at a time. The `uses` of a definition are its
-//! direct inputs.
+//! `pending.rs` calls `rebased_changes` at the start of each commit. It passes one [`Pending`] for each statement. That
+//! has the `Change`, and the *draft* after it: the transaction's private copy of the catalog, which began as the
+//! catalog `base`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +34,7 @@ pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending
         return (pending, None);
     }
 
+    // The turn is a lock on the names of these dependents.
     let turn = shared.commit_turns.wait_for(dependents).await;
     let current = shared.definitions().with_temporary(&Vec::from_iter(base.temporary().cloned()));
     // Repeating is needed only if another commit has changed one of the dependents, or one of their inputs.
@@ -49,6 +45,8 @@ pub(super) async fn rebased_changes(shared: &EngineContext, pending: Vec<Pending
     (repeated.flatten().unwrap_or(pending), Some(turn))
 }
 
+/// Applies all changes to the new `draft`, each with its `annotations`: the owners, grants and properties that were
+/// added after it. `None` if one of them fails.
 fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
     let mut repeated = Vec::new();
     for Pending { change, annotations, allows_data_loss, allows_partial_history, .. } in pending {
@@ -68,7 +66,8 @@ fn repeat(pending: &[Pending], mut draft: Draft) -> Option<Vec<Pending>> {
 }
 
 impl Change {
-    /// The relation that it changes in a way that can store its dependents again.
+    /// The relation that it changes, if the commit may then also have to write the definitions of the views that read
+    /// it.
     fn input_of_views(&self) -> Option<&String> {
         match self {
             Self::Rename { name, .. }

@@ -9,12 +9,12 @@
 //! to the selected rows, so a selection that is too large only costs time.
 //!
 //! The keys of a scan are a list of [`Term`]s, which are combined with OR. For example, `a = 1 AND b IN (2, 3)` gives
-//! the terms `a = 1, b = 2` and `a = 1, b = 3`. The columns need not be a primary key. Here, `view` is the stored rows
-//! of a table or a materialized view, and `can_look_up` says whether they have a key or an index on some columns.
+//! the terms `a = 1, b = 2` and `a = 1, b = 3`. The columns need not be a primary key. `plan.rs` calls `input_plans` to
+//! find the terms once, when it plans the subscription.
 //!
-//! A `RowSelection` has the wanted keys, each with a count. The counts of joined keys change with the rows of the other
-//! scan: when `ann` joins a team, the key of that team gets +1. A `ZBatch` is changed rows with such weights. An
-//! `InputPlan` (`inputs.rs`) is the result for one scan, where `keys: None` means all rows.
+//! The keys from a join change while the subscription runs. So a `RowSelection` has a count for each wanted key. When
+//! `ann` joins team 7, the scan of `members` returns that row with the weight +1, and `Keys::changed_by` adds 1 to the
+//! count of the key `team = 7`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,16 +86,17 @@ struct Search<'a> {
     uses_all_joins: bool,
 }
 
-/// One input for each scan, after those from which it takes keys. `None` if a key cannot be encoded.
+/// Describes each scan: the stored rows of its table or materialized view (`view`), and its `keys`, which are `None` if
+/// it needs all rows. A scan follows those from which it takes keys. `None` if a key cannot be encoded.
 pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<InputPlan>> {
     let mut inputs = Vec::new();
     // The scans of a subquery have higher numbers than those that it restricts, and must come first.
-    let mut open = Vec::from_iter((0..scans.0.len()).rev());
+    let mut without_keys = Vec::from_iter((0..scans.0.len()).rev());
     loop {
         // Each pass finds the keys of one more scan, which can then give keys to others. Keys from constants and
         // subqueries (`false`) are preferred, because those from ordinary joins change often.
         let found = [false, true].into_iter().find_map(|uses_all_joins| {
-            open.iter().find_map(|&scan| {
+            without_keys.iter().find_map(|&scan| {
                 let terms = Search { scans, scan, known: &inputs, uses_all_joins }.in_plan(plan)?;
                 (BTreeSet::from_iter(terms.iter().map(Term::columns)).len() <= COLUMN_SETS_MAX).then_some((scan, terms))
             })
@@ -117,10 +118,10 @@ pub(super) fn input_plans(plan: &LogicalPlan, scans: &Scans) -> Option<Vec<Input
             keys: Some(Keys::new(terms, &view).ok()?),
             view,
         });
-        open.retain(|other| *other != scan);
+        without_keys.retain(|other| *other != scan);
     }
 
-    for scan in open {
+    for scan in without_keys {
         let (_, view, columns) = scans.0[scan].clone();
         inputs.push(InputPlan { scan, view, columns, keys: None });
     }
@@ -191,6 +192,7 @@ impl Term {
     }
 }
 
+/// The terms for `left AND right`. If they would be too many, only `left` is used, which selects more rows.
 fn both(left: Terms, right: Terms) -> Terms {
     match (left, right) {
         (Some(left), Some(right)) if left.len() * right.len() <= TERMS_MAX => {
@@ -201,6 +203,7 @@ fn both(left: Terms, right: Terms) -> Terms {
 }
 
 impl Search<'_> {
+    /// The terms that all filters and joins in `plan` together give for this scan.
     fn in_plan(&self, plan: &LogicalPlan) -> Terms {
         let own = match plan {
             LogicalPlan::Filter(filter) => self.in_condition(&filter.predicate, &filter.input),
@@ -260,6 +263,8 @@ impl Search<'_> {
         }
     }
 
+    /// The terms that `join` gives for this scan. Only a side whose rows have no effect without a partner can be
+    /// restricted. `IN (SELECT …)` is a `LeftSemi` join, whose right side is the subquery.
     fn in_join(&self, join: &Join) -> Terms {
         use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi, Right};
         let of_subquery = if join.join_type == LeftSemi { self.with_partner(join, false) } else { None };
@@ -305,10 +310,12 @@ impl Search<'_> {
         }
     }
 
+    /// Whether the relation of this scan has a key or an index for the columns of each term.
     fn can_look_up(&self, terms: &[Term]) -> bool {
         terms.iter().all(|term| self.scans.0[self.scan].1.can_look_up(&term.columns()))
     }
 
+    /// The terms for `value IN (constants)`. `None` unless `value` is a column of this scan.
     fn one_of(&self, value: &Expr, constants: Vec<ArrayRef>, input: &LogicalPlan) -> Terms {
         let column = self.own_column(value, input)?;
         let term = |constant| Term { constants: BTreeMap::from([(column, constant)]), joined: None };
@@ -338,6 +345,8 @@ fn constant(value: &Expr) -> Option<ArrayRef> {
     value.as_literal()?.to_array().ok()
 }
 
+/// Follows `value` down through `plan` to the constant or the scanned column that supplies it. This is for the side of
+/// a comparison that gives the keys, whereas [`origin`] is for the side that they restrict.
 fn value_source<'p>(value: &Expr, plan: &'p LogicalPlan) -> Option<ValueSource<'p>> {
     match value {
         Expr::Alias(alias) => value_source(&alias.expr, plan),
@@ -390,8 +399,11 @@ fn origin<'p>(value: &Expr, plan: &'p LogicalPlan) -> Option<(&'p LogicalPlan, u
     }
 }
 
-/// The scan or the mark join from which a column of `plan` comes, and its index there. `None` unless omitting the rows with
-/// some value there only omits the rows of `plan` with that value.
+/// The scan from which a column of `plan` comes, and its index there. It can also come from a *mark join*, which adds a
+/// boolean column that says whether a row has a partner.
+///
+/// `None` unless a condition on that column could also be applied at the origin. For example, it could not below a
+/// `LIMIT`, which would then return other rows.
 fn column_origin(plan: &LogicalPlan, column_index: usize) -> Option<(&LogicalPlan, usize)> {
     use JoinType::{Inner, Left, LeftAnti, LeftMark, LeftSemi, Right};
     match plan {

@@ -1,18 +1,15 @@
-//! Plans a subscription, and decides where it starts.
+//! Plans a `SUBSCRIBE`, which sends the result of a query and then its changes, and decides where it starts.
+//! `subscription.rs` calls `plan_subscription`.
 //!
-//! A query over tables with keys and materialized views follows their stored rows. Any other query becomes a temporary
-//! view, which is built from the log and maintained while the subscription lasts.
+//! A query over tables with keys and materialized views follows their stored rows. For `SELECT * FROM orders WHERE
+//! customer = 'ann'`, the plan has one input (`InputPlan`): the stored rows of `orders`, restricted to the key
+//! `customer = 'ann'`. A `Computation` turns the changes of the inputs into those of the result. Any other query
+//! becomes a temporary view, which is built from the log and maintained while the subscription lasts.
 //!
 //! A client can continue an earlier subscription from a *position*, a text with an LSN. That is correct only if the new
 //! subscription has the same rows as the earlier one. So the position also has a fingerprint of the plan and its
 //! inputs, and the *timeline*, which changes when a backup is restored. If the position cannot be used, the client gets
 //! a *reset*: it discards its rows, and receives the current ones.
-//!
-//! `Uses` lists the inputs of a plan, and its `view_inputs` are those behind its views. An `InputPlan` is one scan,
-//! with the stored rows (`view`) and the `keys` of the rows that it needs. The `Computation` turns the changes of the
-//! scans into those of the result, and `has_state` if it joins or aggregates. The `Guard` checks the rights while the
-//! subscription runs. In a `Start`, `after` is the LSN whose result the client already has, and `least` the LSN that
-//! the result must reach.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -70,10 +67,13 @@ pub(super) struct SubscriptionPlan {
     /// The columns of the query.
     pub schema: SchemaRef,
     pub source: ResultSource,
+    /// Checks the rights again while the subscription runs.
     pub guard: Guard,
+    /// The inputs that a source copies from another database, for notices if they are out of date.
     pub captured: CapturedInputs,
     pub positions: Positions,
     pub sends_snapshot: bool,
+    /// The inputs of the query. Its `view_inputs` are those behind the views that it reads.
     uses: Uses,
     /// The columns of captured tables (copies that a source keeps) that its policies and its plain views read. After a
     /// migration in the source's database, such a column has its values only from some LSN on.
@@ -160,6 +160,9 @@ pub(super) fn plan_subscription(
 
 impl SubscriptionPlan {
     /// Waits up to `wait` for the `wanted` position. `position` is one that the client has received earlier.
+    ///
+    /// In the result, `after` is the LSN whose result the client already has, and `least` the LSN that the result must
+    /// reach.
     pub async fn start(
         &self,
         wanted: RequestedPosition,
@@ -198,6 +201,7 @@ impl SubscriptionPlan {
         self.columns.iter().filter_map(CapturedColumns::values_from).max().unwrap_or_default()
     }
 
+    /// The start for `AS OF`, which needs the right to read the past of the inputs.
     fn start_after(&self, lsn: Lsn) -> Result<Start, SqlError> {
         let privileges = &self.guard.privileges;
         privileges.authorize_history(&self.uses.view_inputs)?;
@@ -247,7 +251,8 @@ fn over_stored_rows(
     let computation = Computation::compile(&plan, &scans, context, names.settings.skips_errors())?;
     let unselected = inputs.iter().filter(|input| input.keys.is_none());
     let is_large = unselected.map(|input| input.view.row_count()).sum::<u64>() > UNSELECTED_ROWS_MAX;
-    // A query over one view must be able to start at any LSN that the view retains.
+    // A join or an aggregate keeps state, which only a temporary view can put on disk. But a query over one
+    // materialized view stays here, because it must be able to start at any LSN that the view retains.
     let reads_one_view = matches!(&inputs[..], [input] if !input.view.is_table());
     if computation.has_state() && is_large && !reads_one_view {
         return None;

@@ -1,19 +1,14 @@
-//! Resolves the columns of a write, and turns its expressions into ordinary queries.
+//! Plans an `INSERT`, `UPDATE` or `DELETE`: resolves its columns, and turns its expressions into ordinary queries, so
+//! that writes need no evaluator of their own. `describe.rs` calls `WritePlan::new`, and `rows.rs` executes the result.
 //!
-//! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes `SELECT t.*, a + 1 FROM t WHERE c`. Constants and parameters are
-//! converted directly, so most inserts plan no query.
+//! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes about `SELECT t.*, a + 1 FROM t WHERE c`. This query is the
+//! *source* of the write, which supplies its rows. An *operand* says where one assigned value comes from: for `a` it is
+//! the last column of the query, and for `b` the constant `'x'`. Constants and parameters are converted directly, so
+//! most inserts plan no query.
 //!
-//! The *source* of a write supplies its rows, and an *operand* says where one assigned value comes from. `RETURNING`,
-//! `ON CONFLICT` and defaults are queries too. They read the rows of the running write from relations in the internal
-//! `WRITTEN_SCHEMA`: `proposed` has the new rows, `existing` the stored rows with which these conflict, and `defaults`
-//! one row for each default that is needed.
-//!
-//! `replaces_by_key` is true for a table with a key. `is_restricted` means that row policies apply to the user.
-//!
-//! An `Arbiter` says which violations `ON CONFLICT` handles: all, those of the primary key, or those of one unique
-//! index. A `WritableTable` is a table with what is needed to encode its rows as records, and its `key` lists the key
-//! columns. A table without a key identifies a row by all its values, so a join in `UPDATE … FROM` numbers its rows, to
-//! tell two equal rows from one row with two partners.
+//! `RETURNING`, `ON CONFLICT` and defaults are queries too. They read the rows of the running write from relations in
+//! the internal `WRITTEN_SCHEMA`: `proposed` has the new rows, `existing` the stored rows with which these conflict,
+//! and `defaults` one row for each default that is needed.
 
 use std::sync::Arc;
 
@@ -45,12 +40,14 @@ const ROW_NUMBER: &str = "pg_row";
 #[derive(Debug)]
 pub(crate) struct WritePlan {
     pub table: Arc<WritableTable>,
+    /// The kind of statement that the answer names.
     pub(super) tag: RowsTag,
     /// The columns that the source of an insert has, in its order. `None` for the first ones of the table.
     pub(super) columns: Option<Vec<usize>>,
     pub(super) source: Source,
     pub(super) overriding: Option<Overriding>,
     pub(super) conflict: ConflictAction<Changes>,
+    /// Which violations `ON CONFLICT` handles: all, those of the primary key, or those of one unique index.
     pub(super) arbiter: Arbiter,
     pub(super) unique: Vec<UniqueIndex>,
     pub(super) returning: Option<Query>,
@@ -120,6 +117,8 @@ struct Planner<'a> {
 }
 
 impl WritePlan {
+    /// Plans `write`. `unique` are the unique indexes of the table. `is_restricted` says that row policies apply to the
+    /// user.
     pub fn new(
         table: Arc<WritableTable>,
         unique: Vec<UniqueIndex>,
@@ -247,6 +246,7 @@ impl Planner<'_> {
         Ok(Source::Values(rows, computed.chunks(EXPRESSIONS_PER_QUERY).map(query).collect()))
     }
 
+    /// For `DO UPDATE`, plans an update of the join of `existing` with `proposed`, on the values that conflict.
     fn conflict(&mut self, conflict: &OnConflict) -> Result<ConflictAction<Changes>, SqlError> {
         self.arbiter = Arbiter::of(conflict, self.table, self.unique)?;
         Ok(match &conflict.action {
@@ -264,6 +264,7 @@ impl Planner<'_> {
         })
     }
 
+    /// Plans an `UPDATE` or a `DELETE` of the rows of `target`.
     fn changes(&mut self, modification: &Modification, mut target: TableWithJoins) -> Result<Changes, SqlError> {
         let Write { alias, .. } = self.write;
         let definition = &self.table.definition;
@@ -273,6 +274,8 @@ impl Planner<'_> {
 
         let old = |(at, column): (usize, &Column)| item(build::column(alias, &column.name), at);
         let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
+        // A table without a key identifies a row by all its values. So a join in `UPDATE … FROM` numbers its rows, to
+        // tell two equal rows from one row with two partners.
         let row_number = (!definition.replaces_by_key() && !modification.from.is_empty()).then_some(list.len());
         if let Some(at) = row_number {
             let own = |column: &Column| build::item(build::column(alias, &column.name), &column.name);

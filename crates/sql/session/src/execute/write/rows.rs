@@ -19,14 +19,7 @@
 //! If the key changes, as in `UPDATE t SET id = 2 WHERE id = 1`, it writes a deletion for key 1 and a record for key 2.
 //! In a table without a key, it writes a record that removes the old values, and one with the new values.
 //!
-//! A [`Run`] is the state of this execution. There are three kinds of tables: one with a key (`replaces_by_key`), one
-//! without a key that can lose rows (`has_removals`), and an append-only one (not `is_keyed`), which the first `UPDATE`
-//! or `DELETE` converts to the second kind. `table.deletions(rows)` makes the tombstones of rows, and so is also used
-//! to get their encoded keys. The queries for defaults, `RETURNING` and `ON CONFLICT` read the current batch from
-//! `run.scope`.
-//!
-//! A Kafka producer can have written a value that does not fit its column. Such a column is *unfit*, and has a
-//! placeholder on which no check may rely.
+//! `write.rs` calls `write_rows` for each statement. A [`Run`] has the plan, the parameters and the results so far.
 
 use std::sync::Arc;
 
@@ -140,12 +133,15 @@ fn without_hidden_values(privileges: &Privileges, plan: &WritePlan, error: SqlEr
     if is_hidden && matches!(plan.source, Source::Changes(_)) { SqlError { detail: None, ..error } } else { error }
 }
 
+/// Plans the write, checks the rights, and prepares the encoding of its records.
 pub(super) async fn start_run(
     session: &mut SessionState,
     write: &Write,
     parameters: &[ScalarValue],
 ) -> Result<Run, SqlError> {
     let mut plan = write_plan(session, write)?;
+    // The first `UPDATE` or `DELETE` converts an append-only table to one that `has_removals`: it has no key, and a
+    // record can remove a row by repeating its values.
     if matches!(plan.source, Source::Changes(_)) && !plan.table.definition.is_keyed() {
         let name = &plan.table.definition.name;
         let item = session.definitions().get(name).cloned().ok_or_else(|| SqlError::unknown_relation(name))?;
@@ -167,6 +163,7 @@ pub(super) async fn start_run(
     let privileges = &session.privileges;
     let may_register = |subject: &str| privileges.authorize_subject(Operation::Write, subject);
     let format = RecordEncoder::of_table(&session.shared.shard, &plan.table.definition, &may_register).await?;
+    // Through `scope`, the queries for defaults, `RETURNING` and `ON CONFLICT` read the current batch.
     let scope = Scope::open(&session.at, &plan.table);
     let is_blind = writes_blindly(&session.privileges, &plan);
     scope.set(|written| written.is_blind = is_blind);
@@ -209,6 +206,8 @@ pub(super) async fn insert_result(
     Ok(())
 }
 
+/// Inserts the rows of `VALUES`. `queries` compute the values that are neither constants nor parameters. Each column is
+/// collected as text, and is then converted to its type.
 async fn insert_values(
     session: &mut SessionState,
     run: &mut Run,
@@ -312,6 +311,7 @@ pub(super) fn for_column(values: &ArrayRef, from: &Field, column: &Column) -> Ar
     }
 }
 
+/// Steps 2 to 5 of an insert. `records` are the encoded `rows`.
 pub(super) async fn insert_rows(
     session: &mut SessionState,
     run: &mut Run,
@@ -340,6 +340,8 @@ pub(super) async fn insert_rows(
     // `is_new` is false for the rows that conflict, and that `ON CONFLICT` handles. The *arbiter* of the plan says
     // which key or unique index it handles. Any other conflict is an error here.
     let is_new = new_rows(run, (rows, records), &found, &mut claims)?;
+    // A Kafka producer can have written a value that does not fit its column. That column of the stored row is *unfit*,
+    // and has a placeholder on which no check may rely.
     let mut unfit_columns = found.unfit_columns.clone();
     for (index, claims) in plan.unique.iter().zip(&claims).filter(|(_, claims)| !claims.taken.is_empty()) {
         // The *holders* are the rows that already have a wanted unique value. The index can be newer than the snapshot,
@@ -389,8 +391,9 @@ async fn change_rows(
     }
 
     while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
+        // A join can return one row of the table several times, but it is changed only once.
         let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
-        // A join can return one row of the table several times. The line above has kept only the first of these.
+        // These tombstones delete the rows. An update uses only their encoded keys.
         let old_keys = table.deletions(&batch)?;
         let count = batch.num_rows();
 
@@ -469,6 +472,7 @@ async fn replace_rows(
     Ok(())
 }
 
+/// Adds those `records` for which `is_included` is true to the uncommitted writes of the transaction.
 async fn push_records(
     session: &mut SessionState,
     run: &Run,

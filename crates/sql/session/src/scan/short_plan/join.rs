@@ -1,17 +1,12 @@
-//! A join in a short plan, which reads a few rows by keys and runs without a physical plan. The *outer* input is read
-//! first, and the *inner* one gets its keys to look up. Both orders are compiled, and the cheaper one is kept.
+//! Compiles and runs a join in a *short plan*, which reads a few rows by keys without a physical plan of DataFusion.
 //!
-//! The inner side can return more rows than those with these keys, because the join compares the keys itself.
+//! Take `orders o JOIN customers c ON c.id = o.customer WHERE o.id = 7`. The *outer* input, here `orders`, is read
+//! first, and has the customer 42. The *inner* input was compiled as if it had the condition `c.id = $n`, so it looks
+//! up one key when the join sets that parameter to 42. It may return more rows, because the join compares the keys
+//! itself to find the *partners* of each row.
 //!
-//! The *preserved* side is the left one of a left join, and the right one of a right join. It need not be the outer
-//! input. For a left and a right value, `Sides::order` returns the outer one first. Applied again, it restores the
-//! order.
-//!
-//! This file extends `Compiler` (`short_plan.rs`), which translates a logical plan into a tree of `Node`s. `node`
-//! compiles an input, and its `cost` is the estimated number of rows that it reads. An execution (`Run`) has one list
-//! of `values`: the parameters, the results of subqueries, and then the keys that joins pass on. `value_count` is the
-//! length of that list so far, so a join reserves its places by increasing it. A *partner* is a matching row of the
-//! other side. Any `None` here makes the query use a physical plan instead.
+//! `Compiler` (`short_plan.rs`) calls `join` once for a plan, which tries both orders and keeps the one that reads
+//! fewer rows. Each execution calls `LookupJoin::rows`. Any `None` here makes the query use a physical plan instead.
 
 use std::sync::Arc;
 
@@ -34,12 +29,15 @@ const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) struct LookupJoin {
     pub outer: Side,
     pub inner: Side,
+    /// Which input of the query is the outer one. `sides.order(left, right)` returns the outer value first. Applied
+    /// again, it restores the order.
     sides: Sides,
     /// The inner side gets the keys of the outer one like parameters. This is the index of the first of them in
     /// `Run::values`. `None` if the join needs all inner rows, also those without a partner.
     first_value: Option<usize>,
     kind: Kind,
-    /// The outer one of these is the side whose rows `kind` is about.
+    /// Which input is *preserved*, so that `kind` is about its rows: the right one of a right join, and otherwise the
+    /// left one. `preserved.order(left, right)` returns it first. This is independent of which input is read first.
     preserved: Sides,
     /// The condition besides the keys, with the columns of both sides.
     filter: Option<(Computed, SchemaRef)>,
@@ -81,6 +79,7 @@ impl Compiler<'_> {
         Some((Source::Join(Box::new(best)), cost))
     }
 
+    /// Compiles the join for one order of its inputs, and estimates how many rows it reads.
     fn join_from(&mut self, join: &Join, sides: Sides, terms: &[Expr]) -> Option<(LookupJoin, u64)> {
         let (kind, preserved) = kind_of(join)?;
         // The terms may restrict the preserved side, and in an inner join both sides. On the other side of an outer
@@ -95,6 +94,8 @@ impl Compiler<'_> {
             join.on.iter().map(|(left, right)| sides.order(left, right)).unzip();
         let outer = self.side(outer_plan, &outer_keys, outer_terms)?;
 
+        // An execution has one list of values: the parameters, the results of subqueries, and the keys of joins.
+        // `value_count` is its length so far, so increasing it reserves places for the keys of this join.
         let first_value = sides.needs_only_partners(join).then_some(self.value_count);
         if let Some(first) = first_value {
             self.value_count += inner_keys.len();
@@ -185,6 +186,7 @@ impl Side {
     }
 }
 
+/// The kind of the join, and its preserved side: `OuterIsLeft` here only means the left one.
 fn kind_of(join: &Join) -> Option<(Kind, Sides)> {
     if join.null_aware || join.null_equality != NullEquality::NullEqualsNothing {
         return None;

@@ -1,17 +1,13 @@
-//! The leaf of a short plan: reads a few rows of a view or a table by their full key, or in a range of the key or of an
-//! index.
+//! Reads the rows of one table or materialized view in a *short plan*, which runs a query of a few rows without a
+//! physical plan of DataFusion.
 //!
-//! The values come from constants, parameters or the other side of a join. If no key or index fits, the query has no
-//! short plan. If a run finds too many rows, it returns `None`, and the query runs with a physical plan instead.
+//! `WHERE id = $1` gives a value for the whole primary key, so it becomes the lookup of one `key`. With an index on
+//! `(customer, time)`, `WHERE customer = $1 ORDER BY time LIMIT 10` becomes a `range` of that index. The values can
+//! also be constants, or come from the other side of a join.
 //!
-//! A *short plan* runs a query of a few rows directly, without a physical plan of DataFusion. Its *steps* are the
-//! filters, projections, sorts and limits above a read.
-//!
-//! This file extends `Compiler` (`short_plan.rs`), which translates a logical plan into a tree of `Node`s. An execution
-//! (`Run`) has the `lsn` at which it reads, and one list of `values`. Those from the index `first_join_value` on are
-//! the keys that a join passes on, and each can be a list. A `ViewHandle` reads the rows that a materialized view or a
-//! table with a key keeps on disk. A `RangeScan` has equal values for the first *parts* (columns) of a key or an index.
-//! A `Computed` is a compiled expression.
+//! `Compiler` (`short_plan.rs`) calls `read` for each scan. If no key or index fits, the query has no short plan. Each
+//! execution (`Run`) calls `Read::rows` with its LSN and the values of the parameters. If that finds too many rows, it
+//! returns `None`, and the query runs with a physical plan instead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +39,7 @@ const ROWS_OF_RANGE: u64 = 100;
 /// How the rows of one relation are found: by `key`, by `range`, or by either.
 #[derive(Debug)]
 pub(super) struct Read {
+    /// Reads the rows that the materialized view or the table keeps on disk.
     pub view: ViewHandle,
     /// Set if `view` is the rows of a table.
     table: Option<ReadTable>,
@@ -61,8 +58,9 @@ struct ReadTable {
 }
 
 impl Compiler<'_> {
-    /// `plan` is `scan` with the steps above it. `terms` are further conditions that hold for each needed row, such as
-    /// the equality with the key of a join.
+    /// Chooses how to read `scan`. `plan` is that scan with its *steps*: the filters, projections, sorts and limits
+    /// above it. `terms` are further conditions that hold for each needed row, such as the equality with the key of a
+    /// join.
     pub(super) fn read(&self, plan: &LogicalPlan, scan: &TableScan, terms: Vec<Expr>) -> Option<Node> {
         let (view, _) = stored_rows(scan).filter(|_| scan.fetch.is_none() && scan.skip.is_none())?;
         let provider = source_as_provider(&scan.source).ok()?;
@@ -92,6 +90,7 @@ impl Compiler<'_> {
             None => Some(RangeScan::all(&view, &filters, Some(&steps), self.state).into_iter().next()?),
         };
 
+        // The guess is one row for the primary key, a few if all columns of an index are given, and more otherwise.
         let cost = match range.as_ref().filter(|_| key.is_none()) {
             None => 1,
             Some(range) if range.equal_parts() == range.key.parts.len() => ROWS_OF_LIST,
@@ -107,6 +106,7 @@ impl Compiler<'_> {
         Some(Node { source: Source::Read(Arc::new(Read { view, table, key, range })), steps, cost })
     }
 
+    /// Whether `value` is a key that a join passes on, and so can be a list. Such keys follow the other parameters.
     fn is_from_join(&self, value: &Expr) -> bool {
         matches!(value, Expr::Placeholder(own) if parameter_index(&own.id) >= Some(self.first_join_value))
     }

@@ -1,22 +1,16 @@
-//! Runs the statements of a project, so that the server has what each of them declares.
+//! Runs the statements of a *project*, a folder of `CREATE` statements that `daybook apply` deploys. They describe the
+//! wanted state, so each must also work if its object exists already.
 //!
-//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. Depending on its kind, an existing
-//! object is replaced or altered. A statement that has changed nothing is taken back, so that it rebuilds no view. One
-//! whose inputs do not exist yet is postponed. `apply_project.rs` decides the stages and the commits.
+//! For example, the project has `CREATE TABLE t (a int, b int)` and `CREATE VIEW v …`. If the server has `t` without
+//! `b`, this file runs an `ALTER TABLE` that adds it. The view is created with `OR REPLACE`. If that has changed
+//! nothing, it is taken back, so that nothing is rebuilt.
 //!
-//! - A *dry run* does everything in one transaction, and rolls it back. It cannot create what no transaction can
-//!   contain, such as a role, a topic or a source. It then sets `lacks_inputs`, so that a statement which fails for a
-//!   missing input is only postponed.
-//! - A *view on a schedule* is a materialized view with the option `refresh`. Its statement runs its whole query.
-//! - An *annotation* is a statement that sets a grant, a comment or an option of a definition.
-//! - `Managed` records which parts of a definition the project has declared, so that a later run can remove them.
-//! - `implied` parses a statement that the project needs, but does not contain.
+//! `apply_project.rs` calls `declare_all` for each stage, inside an open transaction. The methods extend its
+//! `Deployment`, the state of one run, and add each difference to `changes`, the report for the user.
 //!
-//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `changes` is the report for the user.
-//! `declared` collects what the statements so far have declared, `replaced` the names of the definitions that got
-//! another statement, and `surplus_columns` the columns to drop at the end. `execute` runs a statement in the open
-//! transaction, whose changes are listed in `transaction.pending`. `end_stage` commits it and begins the next, and
-//! `execute_alone` commits it and runs a statement outside any transaction. In a dry run, these two do nothing.
+//! A *dry run* does everything in one transaction, and rolls it back. So it cannot create what no transaction can
+//! contain, such as a role, a topic or a source. It then sets `lacks_inputs`, so that a statement which fails for a
+//! missing input is only postponed.
 
 use std::collections::BTreeSet;
 
@@ -46,17 +40,18 @@ const DETAIL_CHARACTERS_MAX: usize = 100;
 impl Deployment<'_> {
     pub(super) async fn declare_all(&mut self, declarations: &[Declaration]) -> Result<(), SqlError> {
         for declaration in declarations {
-            // A new or changed view on a schedule is computed by its statement, so its inputs must be committed first.
+            // A *view on a schedule* is a materialized view with the option `refresh`. If it is new or changed, its
+            // statement runs its whole query, so its inputs must be committed first.
             if !self.is_dry_run && self.is_changed_schedule(declaration) {
                 self.lacks_inputs = true;
                 self.postponed.push(declaration.clone());
                 continue;
             }
 
-            let kept = self.session.state.transaction.pending.len();
+            let earlier_count = self.session.state.transaction.pending.len();
             match self.declare(declaration).await {
                 Err(error) if self.lacks_inputs && is_about_missing_input(&error) => {
-                    self.take_back(kept);
+                    self.take_back(earlier_count);
                     self.postpone(declaration);
                 }
                 declared => declared.map_err(|error| located(error, &declaration.statement))?,
@@ -65,6 +60,8 @@ impl Deployment<'_> {
         Ok(())
     }
 
+    /// Runs the postponed statements. A missing input is now an error. `end_stage` commits, and begins a new
+    /// transaction.
     pub(super) async fn declare_postponed(&mut self) -> Result<(), SqlError> {
         self.lacks_inputs = false;
         for declaration in std::mem::take(&mut self.postponed) {
@@ -118,6 +115,7 @@ impl Deployment<'_> {
         Ok(())
     }
 
+    /// Commits, and runs a statement that no transaction can contain. A dry run only checks the rights and reports it.
     async fn create_alone(&mut self, statement: &Statement, change: ListedChange) -> Result<(), SqlError> {
         let state = &self.session.state;
         authorize_statement(&state.privileges, &state.definitions(), &statement.kind)?;
@@ -127,6 +125,8 @@ impl Deployment<'_> {
         Ok(())
     }
 
+    /// Creates the definition `name`, or makes the existing one equal to `statement`. `implied` parses a statement that
+    /// is needed for that, but is not in the project.
     async fn declare_definition(
         &mut self,
         statement: &Statement,
@@ -134,7 +134,7 @@ impl Deployment<'_> {
         name: &str,
     ) -> Result<(), SqlError> {
         let before = self.session.state.definitions();
-        let kept = self.session.state.transaction.pending.len();
+        let earlier_count = self.session.state.transaction.pending.len();
         let existing = before.get(name).map(|existing| &**existing);
         existing.map_or(Ok(()), |existing| refuse_other_project(existing, self.project))?;
 
@@ -180,7 +180,7 @@ impl Deployment<'_> {
                 .with_hint("run SET search_path = public, and write the schema of all other definitions"));
         };
         if first_difference(&before, &after).is_none() {
-            self.take_back(kept);
+            self.take_back(earlier_count);
         } else {
             let action = if existing.is_some() { "replace" } else { "create" };
             if existing.is_none() && declared.sink().is_ok_and(|sink| !sink.skips_load()) {
@@ -214,7 +214,7 @@ impl Deployment<'_> {
         }
 
         // An interrupted run can have created the source without its tables. It has then not recorded the source as a
-        // part of the project either, so in that case the remaining steps are repeated.
+        // part of the project (`is_defined`) either, so in that case the remaining steps are repeated.
         if self.is_dry_run || changed.is_empty() && Managed::of(existing, self.project).is_defined {
             return Ok(());
         }
@@ -278,6 +278,7 @@ impl Deployment<'_> {
         }
     }
 
+    /// Creates the index, or drops and creates it if it differs. One without a `name` is recognized by its definition.
     async fn declare_index(
         &mut self,
         statement: &Statement,
@@ -310,9 +311,11 @@ impl Deployment<'_> {
         Ok(())
     }
 
+    /// Runs a statement that sets a grant, a comment or an option, and takes it back if it has changed nothing. In both
+    /// cases, `declared` records it, so that a later run can remove it if the project no longer has it.
     async fn annotate(&mut self, statement: &Statement) -> Result<(), SqlError> {
         let before = current_draft(&self.session.state);
-        let kept = self.session.state.transaction.pending.len();
+        let earlier_count = self.session.state.transaction.pending.len();
         self.execute(statement).await?;
 
         let after = current_draft(&self.session.state);
@@ -325,16 +328,16 @@ impl Deployment<'_> {
         let changed = first_difference(before.definitions(), after.definitions());
         match changed.as_ref().and_then(|name| after.definitions().get(name)) {
             Some(changed) => self.changes.push(ListedChange::of("alter", changed).with_detail(shortened(statement))),
-            None => self.take_back(kept),
+            None => self.take_back(earlier_count),
         }
         Ok(())
     }
 
-    /// Keeps only the first `kept` changes of the transaction.
-    pub(super) fn take_back(&mut self, kept: usize) {
+    /// Keeps only the first `earlier_count` changes of the transaction.
+    pub(super) fn take_back(&mut self, earlier_count: usize) {
         let state = &mut self.session.state;
-        let kept = kept.min(state.transaction.pending.len());
-        take_pending(&state.privileges, &mut state.transaction, &state.at, kept);
+        let earlier_count = earlier_count.min(state.transaction.pending.len());
+        take_pending(&state.privileges, &mut state.transaction, &state.at, earlier_count);
     }
 }
 

@@ -2,11 +2,13 @@
 //! folder of `CREATE` statements that `daybook apply` deploys, so deleting a file from it drops the objects of that
 //! file.
 //!
-//! No declared definition is dropped with `CASCADE`. So if a definition outside the project needs one that is removed, the run fails.
+//! For example, the last run has declared the view `totals` and an index on `orders`. Each definition stores that in a
+//! `Managed`, whose `is_defined` means that the project has created it. The present run collects the same in
+//! `declared`, but has neither statement. So `totals` is *obsolete* and is dropped, and `orders` loses that index. No
+//! such drop uses `CASCADE`, so the run fails if a definition outside the project still needs `totals`.
 //!
-//! Each definition stores a `Managed`, which says what the project declared for it in the last run. `is_defined` means
-//! that the project has created it. A definition is *obsolete* if it has that flag, and this run has not declared it.
-//! `apply_project.rs` calls the methods in this order:
+//! The methods extend `Deployment`, the state of one run, and add each removal to `changes`, the report for the user.
+//! `apply_project.rs` calls them in this order:
 //!
 //! 1. `drop_unfinished_replacements`, at the start, because new builds need the same names.
 //! 2. `drop_unused`, before the new views and sinks are declared, because these can need the topic or the target of an
@@ -15,15 +17,8 @@
 //! 4. `drop_queries`, in the transaction that switches to the new views, which no longer read the obsolete ones.
 //! 5. `drop_inputs`, after that commit, because the old views read their tables and columns until then.
 //!
-//! A dry run cannot create sources or topics, so it must skip the statements that need them. These are in `postponed`.
-//! `end_stage` commits, and `execute_alone` runs a statement outside any transaction. A dry run does neither. `implied`
-//! parses a statement that the project needs, but does not contain.
-//!
-//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `declared` has a `Managed` for each
-//! definition, with what this run declares. `changes` is the report for the user, and `surplus_columns` are the columns
-//! that the statements of their tables no longer have. `execute` runs a statement in the open transaction. The *parts*
-//! of a definition are its indexes, grants, comments and options. A *dry run* does everything in one transaction, and
-//! rolls it back.
+//! A *dry run* does everything in one transaction, and rolls it back. It cannot create sources or topics, so it must
+//! skip the statements that need them. These are in `postponed`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +40,7 @@ use crate::execute::project::managed::{Managed, authorize_management};
 impl Deployment<'_> {
     /// Drops the obsolete policies and sinks, and the obsolete views that nothing else reads.
     pub(super) async fn drop_unused(&mut self) -> Result<(), SqlError> {
-        for obsolete in self.obsolete().iter().filter(|obsolete| is_switched(obsolete)) {
+        for obsolete in self.obsolete().iter().filter(|obsolete| is_dropped_at_switch(obsolete)) {
             if self.session.state.definitions().users(&obsolete.name).next().is_none() {
                 self.drop_definition(obsolete).await?;
             }
@@ -57,7 +52,7 @@ impl Deployment<'_> {
     pub(super) async fn drop_queries(&mut self) -> Result<(), SqlError> {
         for obsolete in self.obsolete() {
             let is_unused = self.session.state.definitions().users(&obsolete.name).next().is_none();
-            if is_switched(&obsolete) || obsolete.kind == DefinitionKind::Function && is_unused {
+            if is_dropped_at_switch(&obsolete) || obsolete.kind == DefinitionKind::Function && is_unused {
                 self.drop_definition(&obsolete).await?;
             }
         }
@@ -82,7 +77,7 @@ impl Deployment<'_> {
         self.end_stage().await
     }
 
-    /// Drops the obsolete columns, and all other obsolete definitions.
+    /// Drops the columns that the statements of their tables no longer have, and all remaining obsolete definitions.
     pub(super) async fn drop_inputs(&mut self) -> Result<(), SqlError> {
         for (table, column) in std::mem::take(&mut self.surplus_columns) {
             let definitions = self.session.state.definitions();
@@ -96,7 +91,7 @@ impl Deployment<'_> {
 
         let mut obsolete = self.obsolete();
         // A dry run may have been unable to drop some views, and has listed them.
-        obsolete.retain(|each| !is_switched(each));
+        obsolete.retain(|each| !is_dropped_at_switch(each));
         obsolete.sort_by_key(|each| each.kind == DefinitionKind::Schema);
         for each in obsolete {
             self.drop_definition(&each).await?;
@@ -201,6 +196,8 @@ impl Deployment<'_> {
             change.loss = "its position, so a new source would copy everything again".to_owned();
         }
 
+        // No transaction can contain these two. A dry run therefore does not execute the drop, and only checks the
+        // rights.
         if matches!(definition.kind, DefinitionKind::Source | DefinitionKind::Connection) {
             let statement = implied(&text, None)?;
             crate::authorize::authorize_statement(&state.privileges, &definitions, &statement.kind)?;
@@ -231,7 +228,7 @@ impl Deployment<'_> {
 }
 
 /// Whether it is dropped at the LSN at which the new views take effect.
-fn is_switched(definition: &CatalogItem) -> bool {
+fn is_dropped_at_switch(definition: &CatalogItem) -> bool {
     use DefinitionKind::{MaterializedView, Policy, Sink, View};
     matches!(definition.shown_kind(), View | MaterializedView | Policy | Sink)
 }

@@ -1,18 +1,14 @@
-//! Replaces the views of a project, also where `CREATE OR REPLACE` cannot do that.
+//! Creates or replaces the views of a *project*, a folder of `CREATE` statements that `daybook apply` deploys.
+//! `declare.rs` calls `declare_view` for each, which usually runs `CREATE OR REPLACE`.
 //!
-//! Suppose that a materialized view gets the option `refresh`. It is then stored in another way, so a new view must take its
-//! name. Readers move to that view by themselves, but grants and row policies would stay with the old one. Without its
-//! policies, the new view would show all rows. So these parts are copied, whether or not the project has declared them.
+//! That is not always possible. Suppose that the materialized view `totals` gets the option `refresh`. It is then *on a
+//! schedule*: it runs its whole query periodically, and is stored in another way. So the old view is renamed to
+//! `totals_before_apply`, a new `totals` is created, and the old one is dropped. Readers move to the new view by
+//! themselves, but grants and row policies would not. Without its policies, the new view would show all rows. So these
+//! *parts* are copied, whether or not the project has declared them.
 //!
-//! A *project* is a folder of `CREATE` statements that `daybook apply` deploys. A view with the option `refresh` is *on
-//! a schedule*: it runs its whole query periodically, instead of following its inputs. `Managed` says which parts of a
-//! definition the project has declared in its last run.
-//!
-//! This file extends `Deployment` (`apply_project.rs`), the state of one run. `execute` runs a statement in the open
-//! transaction, `execute_as` runs a changed form of it, and `take_back` undoes the last changes. `end_stage` commits,
-//! except in a *dry run*, which is rolled back at its end. `declared` has what the project declares, `replaced` the
-//! definitions that got another statement in this run, and `changes` is the report for the user. `implied` parses a
-//! statement that we generate.
+//! The methods extend `Deployment` (`apply_project.rs`), the state of one run, whose `execute` runs a statement in the
+//! open transaction. A *dry run* rolls that transaction back at its end.
 
 use std::collections::BTreeSet;
 
@@ -63,14 +59,14 @@ impl Deployment<'_> {
 
         let kind = if view.materialized { DefinitionKind::MaterializedView } else { DefinitionKind::View };
         if old.shown_kind() == kind && old.is_scheduled() == is_scheduled {
-            let kept = self.session.state.transaction.pending.len();
+            let earlier_count = self.session.state.transaction.pending.len();
             let mut replacing = view.clone();
             replacing.or_replace = true;
             match self.execute_as(statement, Kind::CreateView(replacing)).await {
                 // `OR REPLACE` can only add columns to a view on a schedule. For any other change of them, the view is
                 // exchanged.
                 Err(error) if is_scheduled && error.sqlstate == sqlstate::INVALID_TABLE_DEFINITION => {
-                    self.take_back(kept)
+                    self.take_back(earlier_count)
                 }
                 replaced => return replaced,
             }
@@ -78,6 +74,7 @@ impl Deployment<'_> {
         self.exchange_view(statement, view, old).await
     }
 
+    /// Whether the statement declares a view on a schedule that is new, or has another text than the existing one.
     pub(super) fn is_changed_schedule(&self, Declaration { statement, .. }: &Declaration) -> bool {
         let Kind::CreateView(view) = &*statement.kind else { return false };
         let definitions = self.session.state.definitions();
@@ -136,7 +133,8 @@ impl Deployment<'_> {
         let definitions = self.session.state.definitions();
         let new = definitions.get(&old.name).ok_or_else(|| SqlError::unknown_relation(&old.name))?;
 
-        // The project may be about to remove the parts that the new view cannot have. If it keeps them, their statements fail.
+        // `managed` has the parts that the project declared in its last run. Those that the new view cannot have are
+        // not copied, because the project may be about to remove them. If it keeps them, their own statements fail.
         let managed = Managed::of(old, self.project);
         let is_plain = new.kind == DefinitionKind::View;
         let mut statements = Vec::new();
