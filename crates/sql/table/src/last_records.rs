@@ -290,8 +290,8 @@ impl LastRecords {
         Ok(())
     }
 
-    /// The changes since the last call that were written after the row of their key, but did not replace it. A later
-    /// change in another partition can have made the two equal.
+    /// The changes since the last call that did not replace the row of their key, because that key has a newer version
+    /// in another partition. A change is omitted if its partition now has the same value as that version.
     pub fn take_outranked(&mut self) -> Result<Vec<KeyedChange>, RelationError> {
         let mut outranked = Vec::new();
         for change in std::mem::take(&mut self.outranked) {
@@ -365,7 +365,9 @@ impl LastRecords {
             // With another type, the bytes of a deleted key can be those of a live one: 100.00 has the digits of 1.0000. So
             // the deletion is not copied, and neither are the records that it hides.
             let deletion = versions.iter().rposition(|(_, records)| is_retyped && records.is_none());
-            // A key that had no primary key can have one now, so its deletion would no longer hide its earlier records.
+            // A record without a readable primary key is stored under a key that begins with `NOT_PRIMARY`. With the
+            // new definition, it can get a primary key, and its deletion would then no longer hide it. So the versions
+            // before the last deletion are not copied.
             let can_move = self.primary_key.is_some() && key.first() == Some(&NOT_PRIMARY);
             let hidden = versions.iter().rposition(|(_, records)| can_move && records.is_none()).unwrap_or(0);
             for (version, records) in versions.into_iter().skip(deletion.map_or(hidden, |at| at + 1)) {
@@ -424,7 +426,7 @@ impl LastRecords {
         self.omitted.rejected.omitted_rows()
     }
 
-    /// The rows that have placeholders now.
+    /// The rows that have a placeholder now, in the place of a value that does not fit its column.
     pub fn unfit_rows(&self) -> UnfitRows {
         self.omitted.rejected.unfit_rows()
     }
@@ -439,8 +441,8 @@ impl LastRecords {
         self.omitted.superseded.max(0).unsigned_abs()
     }
 
-    /// Forgets the oldest deleted keys, like [`LastRows::forget_deletions`], and the rejected records without a key
-    /// before `start`.
+    /// Forgets the oldest deleted keys of a partition, while `is_final` accepts their offset and timestamp. It also
+    /// forgets the rejected records without a key before `start`.
     pub fn forget(
         &mut self,
         partition: PartitionIndex,
@@ -501,6 +503,9 @@ impl LastRecords {
         records: Vec<Record>,
         mut decoded: Decoded,
     ) -> RecordBatchChanges {
+        // Each decoded change gets the index of its record as `row`, or `None` if it is a deletion. `kept` lists the
+        // columns that it omits, which keep their earlier values. `clears` marks a truncation. `is_copy` means that the
+        // table has no key, so the change adds or removes one of several equal rows.
         let mut without_change: HashSet<_> = decoded.rejected.iter().map(|rejected| rejected.offset).collect();
         let mut changes = VecDeque::new();
         for Change { key, row, offset, lsn, time, kept, clears, is_copy } in decoded.changes.take().unwrap_or_default()

@@ -5,13 +5,12 @@
 //! that primary key fails its readers until only one record has it.
 //!
 //! Only a *stray* row can cause this: one whose primary key is not what the key of its record says. So only those are
-//! counted, by the hash of their primary key. `replacements.rs` reports each row that comes or goes.
+//! counted, by the hash of their primary key. If the records `ann@a.org` and `bob@b.org` both have `id = 7`, the count
+//! of 7 becomes 2. The second record is then added to the table's list of invalid records (`omitted.rejected`), and a
+//! query that needs its row fails. When the count falls to 1, that entry is removed.
 //!
-//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
-//! computes how new records change the rows. Its field `rows` has the records under their decoded keys, `strays` has
-//! the counts of this file, and `packing.counts.stray` is their total. `omitted.rejected` lists invalid records by
-//! partition and offset, and a query fails if it needs the row of such an entry. `as_duplicate` sets a flag in the
-//! offset, so that one record can be listed both for an invalid value and as a duplicate.
+//! The methods extend `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table.
+//! `replacements.rs` calls `mark_duplicates` with the rows that new records have removed and added.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +70,8 @@ impl LastRecords {
         gone: &[RowOrigin],
         come: &[RowOrigin],
     ) -> Result<(), DataflowError> {
+        // `packing.counts.stray` is the number of stray rows in the whole table.
+        //
         // A *captured* table is a copy from another database, which guarantees that its primary key is unique. Its rows
         // are stray only until the table has followed a migration, so they are not checked.
         let has_strays = self.packing.counts.stray > 0 || gone.iter().any(|origin| origin.is_stray);
@@ -99,6 +100,8 @@ impl LastRecords {
             // One stray row is a duplicate only if a record also has this primary key as its own key.
             let is_duplicate = count > 1 || (count == 1 && self.has_own_row(key)?);
             let duplicate = is_duplicate.then(|| before.duplicate.unwrap_or(position));
+            // The list of invalid records is keyed by partition and offset. `as_duplicate` sets a flag in the offset,
+            // so that one record can be listed both for an invalid value and as a duplicate.
             match (before.duplicate, duplicate) {
                 (None, Some(position)) => new.push((position, row)),
                 (Some(position), None) => self.omitted.rejected.remove(as_duplicate(position))?,
