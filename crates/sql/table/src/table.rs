@@ -16,9 +16,9 @@
 //!
 //! Take the record with the key `7` and the value `{"id":7,"name":"Ann"}`, in a table with the envelope `UPSERT`.
 //!
-//! 1. `take` scans the value, and fills the slots of `id` and `name`. Change events take the path of `change_events`.
+//! 1. `decode_record` scans the value, and fills the slots of `id` and `name`. Change events go to `change_events`.
 //! 2. `build` converts each slot to the type of its column, and appends it to the builder of that column.
-//! 3. `accept` decides whether the row stays. If it does, `take` notes a change: the key `7` now has this row.
+//! 3. `accept` decides whether the row stays. If it does, a change is added: the key `7` now has this row.
 //! 4. After the last record of the batch, `finish` makes the Arrow arrays.
 //! 5. `identity` replaces the bytes of each key by the encoded primary key, so that `7` and `{"id":7}` change the same
 //!    row.
@@ -165,6 +165,7 @@ struct Keys {
 struct Output {
     /// For each row that was built, whether it stays.
     keep: Vec<bool>,
+    /// The number of rows that stay. `offsets` has the offset of each.
     kept: usize,
     offsets: Vec<Offset>,
     changes: Vec<PendingChange>,
@@ -174,9 +175,12 @@ struct Output {
 /// A change whose key may have to be derived from the columns of a built row.
 struct PendingChange {
     key: KeyFrom,
+    /// The index of the new row among those that stay. `None` deletes the key.
     row: Option<usize>,
     offset: Offset,
+    /// The columns that keep their values from the previous row of the key.
     kept: Vec<usize>,
+    /// Whether it is a truncation, which removes all rows.
     clears: bool,
 }
 
@@ -297,7 +301,7 @@ impl TableDecoder {
                 self.select_version(partition.topic, record.schema_version())?;
             }
             let earlier_rows = output.kept;
-            match self.take(record, partition, &mut output) {
+            match self.decode_record(record, partition, &mut output) {
                 Ok(()) if output.kept > earlier_rows => self.note_parts(record, partition),
                 Err(reason) if !self.is_late_rows => self.reject(record, partition, reason, &mut output),
                 _ => {}
@@ -320,7 +324,9 @@ impl TableDecoder {
         Ok(decoded.map_err(|error| SqlError::syntax(error.to_string()))?)
     }
 
-    fn take(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
+    /// Adds the row and the change of one record to `output`. Fails with the reason if the record is late, or if it is
+    /// invalid and has given no row.
+    fn decode_record(&mut self, record: &Record, partition: PartitionId, output: &mut Output) -> Result<(), Mismatch> {
         if let Enveloped::Debezium { .. } = self.envelope {
             return self.take_debezium(record, partition, output);
         }
@@ -465,6 +471,7 @@ impl TableDecoder {
         time.is_some_and(|time_us| lateness.is_late(offset, time_us))
     }
 
+    /// Makes the Arrow arrays, computes the keys that come from built rows, and drops the rows that do not stay.
     fn finish(&mut self, output: Output, records: &[Record]) -> Result<Decoded, ArrowError> {
         let Output { keep, kept, offsets, changes, rejected } = output;
         let arrays = self.columns.iter_mut().map(|column| column.builder.finish()).collect::<Result<Vec<_>, _>>()?;

@@ -1,24 +1,22 @@
-//! Applies an erasure of whole keys to the last records of a stored table, without writing the table again.
+//! Removes erased keys from a stored table, without building the whole table again.
 //!
-//! An erasure removes the data of a person, and names the affected records by their keys. The stored table
-//! (`crates/sql/view/src/table/erasure.rs`) uses this file to find the keys under which it keeps those records, and to
-//! remove them with [`LastRecords::erase`].
+//! An *erasure* removes the data of a person, and names the affected records by their *record keys*, the bytes that a
+//! producer has written. A table keeps the last records of each key (`LastRecords`, which this file extends) under a
+//! *stored key*, usually the encoded primary key. It also retains earlier rows for `AS OF` and for its readers, which
+//! are its *history*. The erasure must reach both.
 //!
-//! The history of the table can also have rows of that person whose records are gone, because the row was deleted
-//! before the erasure. So whenever a row leaves the table, its record key is noted as a *former key*
-//! (`former_keys.rs`), by which a later erasure finds it.
+//! For example, an erasure names the record key `{"id":7}`. The stored table (`crates/sql/view/src/table/erasure.rs`)
+//! then uses this file as follows:
 //!
-//! A *record key* is the bytes that a producer has written. A *stored key* is its decoded form, usually the encoded
-//! primary key, so `7` and `{"id":7}` have the same one. For each stored key, `self.rows` has one *version* for each
-//! partition: its last records there, or a deletion. The *history* is the earlier rows that the table retains for `AS
-//! OF` and for its readers.
-//!
-//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
-//! computes how new records change the rows. `KeyRecords` is the content of one version. Its records are *packed*,
-//! which means that they lack the values that their row has, and `packing.row` finds that row. `omitted` has the counts
-//! and lists of invalid records, which queries report. `changed_rows` turns replaced records into removed and added
-//! rows, with the weights -1 and +1. To *write the table again* means to build a new copy of it from the stored
-//! records.
+//! 1. [`LastRecords::stored_keys_of`] decodes it to the stored key of the row 7. The record key `7` would give the
+//!    same.
+//! 2. [`LastRecords::erase`] removes the *versions* of that stored key from `self.rows`. There is one for each
+//!    partition in which the key occurs: its last records there (`KeyRecords`), or a deletion. It returns the row with
+//!    the weight -1, which means that the row is removed.
+//! 3. If the row was deleted before the erasure, only the history has it, and its record is gone. So whenever a row
+//!    leaves the table, its record key is saved with its primary key as a *former key*.
+//!    [`LastRecords::take_former_keys`] returns the pair (`{"id":7}`, 7), by which the caller finds the row in the
+//!    history.
 
 use std::collections::BTreeSet;
 
@@ -86,12 +84,13 @@ impl LastRecords {
         Ok(is_found)
     }
 
-    /// Removes those of the stored `keys` whose records `erasures` remove. Returns the change of the rows, and their keys.
+    /// Removes those of the stored `keys` whose records `erasures` remove. Returns the change of the rows, and their
+    /// keys. `is_selected` says whether the erasure names a record key.
     ///
-    /// Returns `None` if the table must be written again instead. The caller must then drop this value without a
-    /// commit. That is the case if only some records of a key are removed, or if a key that `is_selected` accepts has a
-    /// record that the erasures leave. The latter happens only if an erasure is repeated after a standby was promoted,
-    /// and the history then still has the erased versions of that row.
+    /// Returns `None` if the table must be built again from its stored records instead. The caller must then drop this
+    /// value without a commit. That is the case if only some records of a key are removed, or if a key that
+    /// `is_selected` accepts has a record that the erasures leave. The latter happens only if an erasure is repeated
+    /// after a standby was promoted, and the history then still has the erased versions of that row.
     pub fn erase(
         &mut self,
         keys: &[Bytes],
@@ -114,6 +113,7 @@ impl LastRecords {
             replacements.push(Replacement { key: key.clone(), before: Some(before), old_row, after: None });
         }
 
+        // `omitted` describes the records that give no valid row. Its error texts can quote erased values.
         self.omitted.superseded += self.rows.take_superseded();
         self.omitted.erase_reasons();
         let change = self.changed_rows(replacements, None)?;
@@ -130,7 +130,8 @@ impl LastRecords {
         self.former_keys.as_mut().map_or(Ok(Vec::new()), |former| former.take(is_selected))
     }
 
-    /// Call it before a commit, with the LSN after which the history of the table begins.
+    /// Drops the former keys whose rows the history no longer has. Call it before a commit, with the LSN after which
+    /// the history of the table begins.
     pub fn forget_former_keys(&mut self, oldest: Lsn) {
         let Some(former) = &mut self.former_keys else { return };
         former.forget_up_to(oldest);
@@ -146,8 +147,9 @@ impl LastRecords {
         Ok(new.copy_from(old, tables)?)
     }
 
-    /// Notes the keys of the `leaving` records, which have made `old_rows`. An ordinary update needs no entry, because its
-    /// `new` records have the same key and the same primary key.
+    /// Saves the keys of the `leaving` records as former keys. `old_rows` has the row of each, and `new` has the
+    /// replacing records with their decoded rows. An ordinary update needs no entry, because its new records have the
+    /// same record key and the same primary key.
     pub(super) fn note_former_keys(
         &mut self,
         (leaving, old_rows): (&[Leaving], &RecordBatch),
@@ -176,7 +178,8 @@ impl LastRecords {
         Ok(())
     }
 
-    /// For each record that is stored under `key`, whether `erasures` remove it. That does not depend on its packed value.
+    /// For each record that is stored under `key`, whether `erasures` remove it. A stored record lacks the values that
+    /// its row has, but the answer does not depend on them, so they are not restored.
     fn removed_records(&self, key: &[u8], erasures: &Erasures) -> Result<Vec<bool>, DataflowError> {
         let mut are_removed = Vec::new();
         for row in self.rows.versions(key)?.into_iter().filter_map(|version| version.row) {

@@ -1,19 +1,15 @@
 //! Lets a stored table remember its deleted keys across an erasure, without keeping the keys themselves.
 //!
 //! A table remembers that a key was deleted, because an older record of that key can still arrive, for example from
-//! another partition. That record must not bring the row back. But a deleted key can itself be erased data, such as a
-//! mail address. Its record may be gone, so the rules of the erasure cannot decide whether it is.
+//! another partition. That record must not bring the row back. But an *erasure*, which removes the data of a person,
+//! can concern the deleted key itself. The record of that key may be gone, so the table cannot decide whether it does.
 //!
-//! After an erasure, each deletion is therefore stored under a hash of its key. Before the next change of any key, the
-//! table looks up its hash, and restores the deletions that it finds.
+//! For example, the key `ann@example.com` was deleted in partition 1. In `LastRecords::rows`, it then has a *version*
+//! for that partition whose `row` is `None`. After an erasure, [`LastRecords::hash_deletions`] moves this version from
+//! the address to a hash of it. If an older record with that address then arrives from partition 0, `recall_deletions`
+//! first finds the deletion by the hash, and stores it under the key again. The older record then has no effect.
 //!
 //! Invariant: the deletions under a hash apply only while the key itself has no records and no deletions.
-//!
-//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
-//! computes how new records change the rows. Its field `rows` has one *version* of a key for each partition: its last
-//! records there, or a deletion if its `row` is `None`. `rows.restore` adds a version, unless its partition has a later
-//! one. `omitted.has_hashed_deletions` is a stored flag that saves the lookup of the hash in a table that has none. An
-//! *erasure* is a request to remove the data of a person, and its *rules* say which records that concerns.
 
 use daybook_dataflow::{DataflowError, RowVersion};
 use daybook_handle::ShardClient;
@@ -81,13 +77,15 @@ impl LastRecords {
         self.rows.restore(hashed.as_deref().unwrap_or(key), deletion)
     }
 
-    /// Call it before a change of `key` is applied.
+    /// Copies the deletions under the hash of `key` back to the key itself. Call it before a change of `key` is
+    /// applied. `rows.restore` adds a version unless its partition has a later one.
     pub(super) fn recall_deletions(&mut self, key: &[u8]) -> Result<(), DataflowError> {
         let deletions = self.hashed_deletions(key)?;
         deletions.into_iter().try_for_each(|deletion| self.rows.restore(key, deletion))
     }
 
-    /// The deletions from before an erasure, unless `key` has changed since.
+    /// The deletions from before an erasure, unless `key` has changed since. The stored flag `has_hashed_deletions`
+    /// saves the lookup in a table that has none.
     pub(super) fn hashed_deletions(&self, key: &[u8]) -> Result<Vec<RowVersion>, DataflowError> {
         if !self.omitted.has_hashed_deletions {
             return Ok(Vec::new());

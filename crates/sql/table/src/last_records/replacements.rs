@@ -1,33 +1,27 @@
-//! Computes the changes of rows after the last records of some keys were replaced, and stores the new records in their
-//! packed form.
+//! Computes the changes of rows after the last records of some keys were replaced, and stores the new records.
 //!
-//! `effects.rs` has collected a `Replacement` for each such key: its records before and after, and its old row. At this
-//! point, the new records are stored whole. For all these keys together, `changed_rows` does the following:
+//! A table with a key keeps both its rows, in the *result* that queries read, and the last records of each key
+//! (`LastRecords`, which this file extends). To store no value twice, a record is *packed*: each value that its row has
+//! too is replaced by a reference to the column.
 //!
-//! 1. It returns each old row with the weight -1. That row is the stored one, so no old record is decoded.
-//! 2. It gets the new rows, and returns them with the weight +1. A record of the current batch is decoded already. But
-//!    if it omits a large value, an earlier record supplies that value, and must be unpacked and decoded first.
-//! 3. It updates the lists of invalid records, and of *misplaced* ones, whose key is not the one that SQL would write.
-//! 4. It *packs* the new records: each value that the new row has too is replaced by a reference to its column.
-//! 5. It decides where the row is stored. Usually the row is *shared*: it is only in the *result*, which has the rows
-//!    that queries read, under their primary keys. Otherwise the records get their own copy of the row.
+//! For example, the row is `(7, 'Ann')`, and the record `{"id":7,"name":"Bob"}` arrives. `effects.rs` stores it whole,
+//! and calls `changed_rows` with a `Replacement`: the records of the key before and after, and its old row. For all
+//! such keys together, `changed_rows` does the following:
 //!
-//! A row cannot be shared if its key would not find it in the result. For example, a producer writes the row `id = 1`
-//! under the record key `2`. Such a row is called *stray*. It gets a copy, and so does the row of the record key `1`,
-//! because the result now has two rows with that primary key.
+//! 1. It returns the stored row `(7, 'Ann')` with the weight -1, which means that the row is removed.
+//! 2. It returns `(7, 'Bob')` with the weight +1. If the record had omitted a large value, an earlier record would be
+//!    unpacked and decoded to supply it.
+//! 3. It updates two lists in `omitted`. A record is *rejected* if it is invalid, and *misplaced* if its key is not the
+//!    one that SQL would write for its row. SQL refuses to write a table that has a misplaced record.
+//! 4. It packs the new record. If the record can have *unread values*, such as a field `age` that no column reads or a
+//!    value that does not fit, its key is listed in `packing.unread`, because a migration must decode it again.
+//! 5. It decides where the packed record finds its row. Usually the row is *shared*: it is only in the result, under
+//!    the primary key 7. But if the record had the key `2`, that key would not find the row there. Such a row is
+//!    *stray*, and its records get their own copy of it. So do the records of the key `7`, because the result can now
+//!    have two rows with this primary key, which is then called *contested*.
 //!
 //! Invariant: between two calls, only the records that determine the row of their key refer to a shared row. The
 //! records of the same key in other partitions have a copy.
-//!
-//! A key has *unread values* if its records can have a field that no column reads, or a value that does not fit.
-//! `packing.unread` lists these keys, because a migration must decode their records again.
-//!
-//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
-//! computes how new records change the rows. Its field `rows` has these records (`KeyRecords`) for each key and
-//! partition. `omitted.rejected` and `omitted.misplaced` are the two lists of step 3; SQL refuses to write a table that
-//! has a misplaced record. `packing.present` has the current columns and their row format, and `packing.shared` finds
-//! shared rows. A primary key is *contested* there once a stray row has it. `note_former_keys` remembers the record
-//! keys of the rows that leave the table, so that a later erasure can find these rows in its history.
 
 use std::sync::Arc;
 
@@ -64,14 +58,15 @@ impl LastRecords {
         replacements: Vec<Replacement>,
         batch: Option<&RecordBatchChanges>,
     ) -> Result<ZBatch, RelationError> {
-        // `leaving` has the records of each of `old_rows`, and `come` will have the origin of each new row. Both are
+        // `leaving` has the records of each of `old_rows`. Their keys are saved, so that a later erasure can find these
+        // rows among the earlier ones that the table retains. The *origin* of a row identifies its record, and is
         // needed to find duplicate primary keys.
         let mut old_rows = Vec::new();
         let mut leaving = Vec::new();
-        let mut come = Vec::new();
+        let mut added_origins = Vec::new();
         let mut new = Vec::with_capacity(replacements.len());
         for replacement in replacements {
-            self.retire(&replacement)?;
+            self.unlist_replaced(&replacement)?;
             let Replacement { key, before, old_row, after } = replacement;
             let was_shared = before.as_ref().is_some_and(|before| before.row == RowPlace::Shared);
             let was_listed = before.as_ref().is_some_and(|before| before.has_unread_values);
@@ -98,16 +93,16 @@ impl LastRecords {
                 let records = new.iter().map(|new| &new.records).collect();
                 self.note_former_keys((&leaving, &old.rows), Some((records, &decoded)))?;
             }
-            self.mark_invalid(&new, &decoded)?;
-            come = self.store(new, &decoded, batch)?;
+            self.list_rejected_and_misplaced(&new, &decoded)?;
+            added_origins = self.store(new, &decoded, batch)?;
             parts.push(ZBatch { weights: vec![1; decoded.rows.num_rows()], rows: decoded.rows });
         } else if let Some(old) = parts.first() {
             self.note_former_keys((&leaving, &old.rows), None)?;
         }
 
         let changes = ZBatch::concat(self.relation.schema(), parts).map_err(DataflowError::from)?;
-        let gone = Vec::from_iter(leaving.iter().map(|leaving| RowOrigin::of(&leaving.records)));
-        self.mark_duplicates(&changes.rows, &gone, &come)?;
+        let removed_origins = Vec::from_iter(leaving.iter().map(|leaving| RowOrigin::of(&leaving.records)));
+        self.mark_duplicates(&changes.rows, &removed_origins, &added_origins)?;
         self.omitted.find_first().map_err(DataflowError::State)?;
         Ok(changes)
     }
@@ -118,7 +113,7 @@ impl LastRecords {
     }
 
     /// Removes the replaced records from the lists of rejected and misplaced records, and from the count of stray rows.
-    fn retire(&mut self, Replacement { key, before, after, .. }: &Replacement) -> Result<(), RelationError> {
+    fn unlist_replaced(&mut self, Replacement { key, before, after, .. }: &Replacement) -> Result<(), RelationError> {
         let Some(before) = before else { return Ok(()) };
         self.omitted.rejected.remove(before.position())?;
         self.omitted.misplaced.set(before.position(), None).map_err(DataflowError::State)?;
@@ -133,7 +128,7 @@ impl LastRecords {
 
     /// Notes which of the new records are rejected, and which have another key than SQL would write. `keys_of_rows`
     /// computes the keys that SQL would write, and is `None` if SQL cannot write the table.
-    fn mark_invalid(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
+    fn list_rejected_and_misplaced(&mut self, new: &[NewRecords], decoded: &KeyRows) -> Result<(), RelationError> {
         let expected_keys =
             self.keys_of_rows.as_ref().filter(|_| !self.has_key_format()).map(|keys_of| keys_of(&decoded.rows));
         let mut row = 0;
@@ -177,8 +172,8 @@ impl LastRecords {
             new.records.is_stray = primary_key.data() != &new.key[..];
             if new.records.is_stray {
                 self.note_stray(primary_key.data())?;
-                // With a `KEY FORMAT`, `mark_invalid` accepts every spelling of a key. A record is then misplaced only
-                // if its key stands for another row.
+                // With a `KEY FORMAT`, every spelling of a key is accepted. A record is then misplaced only if its key
+                // stands for another row.
                 if self.has_key_format() && self.keys_of_rows.is_some() {
                     self.omitted
                         .misplaced
@@ -238,6 +233,8 @@ impl LastRecords {
         Ok(Some(format.encode(&Vec::from_iter(columns.iter().map(|at| Arc::clone(rows.column(*at)))))?))
     }
 
+    /// Counts a stray row, marks its primary key as contested, and gives a copy of its row to the key that has shared
+    /// one under that primary key.
     fn note_stray(&mut self, primary_key: &[u8]) -> Result<(), DataflowError> {
         self.packing.counts.stray += 1;
         self.packing.shared.iter_mut().for_each(|shared| shared.contest(primary_key));

@@ -1,19 +1,16 @@
 //! Computes the rows of some keys from their last records.
 //!
 //! Usually the row is simply the decoded last record. But a Debezium update omits a large value that has not changed.
-//! The row then *inherits* that column from the newest earlier record that has it, which can be in another partition.
-//! If no stored record has the value, or if it was invalid there, the column is *unfit*: it has a placeholder, and the
-//! [`Outcome`] of the key says why.
+//! So for each key and partition, `LastRecords` (which this file extends) keeps a `KeyRecords`: the last record first,
+//! and then the earlier records that have the values which it omits.
 //!
-//! `replacements.rs` calls this for new records, and `migration.rs` for stored ones.
+//! For example, offset 3 inserts `(7, 'draft', 'long text')`, and offset 9 updates it to `(7, 'final', omitted)`. The
+//! row *inherits* its third column from offset 3, and is `(7, 'final', 'long text')`. The earlier record can also be in
+//! another partition. If no stored record has the value, or if it was invalid there, the column is *unfit*: it has a
+//! placeholder, and the [`Outcome`] of the key says why.
 //!
-//! `KeyRecords` has what is stored for one key in one partition: its last record, and then the earlier ones that have
-//! omitted values. Stored records are *packed*, which means that they lack the values that their row has.
-//!
-//! This file extends `LastRecords` (`last_records.rs`), which keeps the last record of each key of a table, and
-//! computes how new records change the rows. Its field `rows` has the `KeyRecords` of each key and partition, with the
-//! one that determines the row last. `packing.present.columns` are the current columns, and `stored_decoder` decodes
-//! records without rejecting late ones. In its result, `Change::kept` has the columns that an update omits.
+//! `replacements.rs` calls `rows_of` for new records, and `migration.rs` for stored ones. Stored records are *packed*,
+//! which means that they lack the values that their row has, so they must be unpacked first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -66,17 +63,17 @@ impl LastRecords {
         keys: Vec<(&[u8], &mut KeyRecords)>,
         known: Option<(PartitionIndex, &Decoded)>,
     ) -> Result<KeyRows, RelationError> {
-        let mut elsewhere = Vec::with_capacity(keys.len());
+        let mut other_partitions = Vec::with_capacity(keys.len());
         for (key, records) in &keys {
             // Without `known`, the columns can have changed, so the stored list of omitted columns is not reliable.
             let can_inherit = known.is_none() || !records.records[0].omitted.is_empty();
-            elsewhere.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
+            other_partitions.push(if can_inherit { self.in_other_partitions(key)? } else { Vec::new() });
         }
         let mut keys = Vec::from_iter(keys.into_iter().map(|(_, records)| records));
 
         let known_parts = DecodedParts::new(Vec::from_iter(known));
         let mut unknown = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
-        for key in keys.iter().map(|key| &**key).chain(elsewhere.iter().flatten()) {
+        for key in keys.iter().map(|key| &**key).chain(other_partitions.iter().flatten()) {
             for StoredRecord { record, .. } in &key.records {
                 if known_parts.row(key.partition, record).is_none() {
                     unknown.entry(key.partition).or_default().insert(record.offset, record.clone());
@@ -89,7 +86,7 @@ impl LastRecords {
         for (index, records) in unknown {
             let records = Vec::from_iter(records.into_values());
             let part = self.stored_decoder.decode(&records, PartitionId { topic: self.topic, index })?;
-            let all = keys.iter_mut().map(|key| &mut **key).chain(elsewhere.iter_mut().flatten());
+            let all = keys.iter_mut().map(|key| &mut **key).chain(other_partitions.iter_mut().flatten());
             for key in all.filter(|key| key.partition == index) {
                 key.records.iter_mut().for_each(|stored| note_omitted(stored, &part, table_columns));
             }
@@ -105,14 +102,17 @@ impl LastRecords {
         let primary_key = self.relation.key_columns().unwrap_or_default();
         let mut locations = Vec::new();
         let mut outcomes = Vec::new();
-        for (records, elsewhere) in keys.into_iter().zip(&elsewhere) {
-            let mut taken = Vec::new();
-            let (reason, unfit_columns) = parts.inherit(records, elsewhere, table_columns, &mut taken);
+        for (records, other_partitions) in keys.into_iter().zip(&other_partitions) {
+            let mut inherited_columns = Vec::new();
+            let (reason, unfit_columns) =
+                parts.inherit(records, other_partitions, table_columns, &mut inherited_columns);
             // A row cannot be stored without its primary key, so it is left out if a column of that key is unfit.
             let has_key = !unfit_columns.iter().any(|column| primary_key.contains(column));
             let location = parts.row(records.partition, records.last()).filter(|_| has_key);
             if let Some(location) = location {
-                taken.into_iter().for_each(|(column, from)| inherited[column].push((locations.len(), from)));
+                inherited_columns
+                    .into_iter()
+                    .for_each(|(column, from)| inherited[column].push((locations.len(), from)));
                 locations.push(location);
             }
             outcomes.push(Outcome { has_row: location.is_some(), reason, unfit_columns });
@@ -133,7 +133,8 @@ impl LastRecords {
     }
 
     /// The unpacked records that `key` has in the partitions that do not determine its row, since its last deletion.
-    /// When a topic gets more partitions, a key moves, and its next update can omit a value that only these have.
+    /// `versions` has one entry for each partition, and the last one determines the row. When a topic gets more
+    /// partitions, a key moves, and its next update can omit a value that only these records have.
     fn in_other_partitions(&self, key: &[u8]) -> Result<Vec<KeyRecords>, RelationError> {
         let earlier = self.rows.versions(key)?.into_iter().rev().skip(1).map_while(|version| version.row);
         let mut earlier = earlier.map(KeyRecords::decode).collect::<Result<Vec<_>, _>>()?;
@@ -158,9 +159,9 @@ impl<'d> DecodedParts<'d> {
     fn inherit(
         &self,
         key: &KeyRecords,
-        elsewhere: &[KeyRecords],
+        other_partitions: &[KeyRecords],
         columns: &[Column],
-        taken: &mut Vec<(usize, RowLocation)>,
+        inherited_columns: &mut Vec<(usize, RowLocation)>,
     ) -> (Option<String>, Vec<usize>) {
         let rejection = |record: &Record| self.rejected.get(&(key.partition, record.offset)).copied();
         let StoredRecord { record: last, omitted, .. } = &key.records[0];
@@ -170,20 +171,20 @@ impl<'d> DecodedParts<'d> {
 
         let mut needed =
             Vec::from_iter(omitted.iter().filter_map(|id| columns.iter().position(|column| column.id == *id)));
-        let mut chain = Vec::from_iter(key.records[1..].iter().map(|stored| (key.partition, stored)));
-        for other in elsewhere {
-            chain.extend(other.records.iter().map(|stored| (other.partition, stored)));
+        let mut earlier_records = Vec::from_iter(key.records[1..].iter().map(|stored| (key.partition, stored)));
+        for other in other_partitions {
+            earlier_records.extend(other.records.iter().map(|stored| (other.partition, stored)));
         }
-        chain.sort_by_key(|(_, stored)| Reverse(stored.lsn));
+        earlier_records.sort_by_key(|(_, stored)| Reverse(stored.lsn));
 
-        for (partition, StoredRecord { record: earlier, omitted, .. }) in chain {
+        for (partition, StoredRecord { record: earlier, omitted, .. }) in earlier_records {
             for column in needed.extract_if(.., |column| !omitted.contains(&columns[*column].id)) {
                 let has_lost = |rejected: &&Rejected| !rejected.has_row || rejected.unfit_columns.contains(&column);
                 if let Some(rejected) = self.rejected.get(&(partition, earlier.offset)).copied().filter(has_lost) {
                     reason.get_or_insert_with(|| rejected.reason.clone());
                     unfit.push(column);
                 }
-                taken.extend(self.row(partition, earlier).map(|from| (column, from)));
+                inherited_columns.extend(self.row(partition, earlier).map(|from| (column, from)));
             }
         }
 
@@ -197,7 +198,8 @@ impl<'d> DecodedParts<'d> {
     }
 }
 
-/// Sets the columns that a record omits, if `decoded` has that record.
+/// Sets the columns that a record omits, if `decoded` has that record. The decoder lists them in `change.kept`, because
+/// they keep their earlier values.
 fn note_omitted(stored: &mut StoredRecord, decoded: &Decoded, columns: &[Column]) {
     let offset = stored.record.offset;
     let changes = decoded.changes.as_deref().unwrap_or_default();

@@ -1,23 +1,19 @@
-//! The part of the table decoder that handles `ENVELOPE DEBEZIUM`, in which each record is a change event such as
-//! `{"op":"u","before":{…},"after":{…}}`.
+//! Decodes the records of a table with `ENVELOPE DEBEZIUM`, in which each record is a change event of a database.
 //!
-//! An insert or update gives its key the row in `after`. A delete event or a tombstone removes the row, and a
-//! truncation removes all rows. An update can omit a large value that has not changed; such columns are listed as
-//! `kept`, and keep their earlier values.
+//! `TableDecoder` (`table.rs`) calls `take_debezium` for each record. It adds to an `Output` the new rows, and the
+//! *changes* that say which key gets which row. Take `{"op":"u","before":{"id":7,"n":1},"after":{"id":7,"n":2}}`:
 //!
-//! A row is identified by the key of the record, or else by its primary key. If there is neither, the whole row is its
-//! identity, and equal rows are called *copies*. An update then removes one copy of `before`, and adds `after`.
+//! 1. One scan of the JSON fills a *slot* with the position of each column in `after` and in `before`. `first` is the
+//!    first slot of one of these two rows.
+//! 2. `build` appends the row `(7, 2)` to the column builders, at the index `built`. `accept` decides whether it stays
+//!    in the output. It fails with `LATE` if the row's time is before the table's watermark, and the old row then
+//!    remains.
+//! 3. `output.put` gives that row to its key. This is the key of the record, or else the primary key 7 of the built
+//!    row. If an update omits a large value that has not changed, its column is listed to keep its earlier value.
 //!
-//! The decoder has one *slot* for each column in `after` and in `before`, which has the position of its value in the
-//! JSON. `first` is the first slot of one of these two rows. `build` appends that row to the column builders, and
-//! `built` is its index there. `accept` decides whether it stays in the output. A row that is built only to compute its
-//! key gets `false` in `output.keep`.
-//!
-//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
-//! the changes of keys. `Output` collects both for one batch: `put` gives a key the row that was accepted last, and
-//! `change` with `None` deletes a key. `KeyFrom` says whether that key is the one of the record, or is computed later
-//! from a built row. `keys.indexes` has the columns from which it is computed. The error `LATE` means that the time of
-//! the row is before the watermark of the table. Such a record is ignored, and leaves the old row in place.
+//! If there is neither key, the whole row is its identity, and equal rows are called *copies*. The update above then
+//! also builds `(7, 1)`, only to compute a key, and removes one such copy with `output.change(…, None, …)`. A delete
+//! event or a tombstone removes a row with the same call, and a truncation removes all rows.
 
 use bytes::Bytes;
 use daybook_record::Record;
@@ -34,10 +30,10 @@ impl TableDecoder {
         partition: PartitionId,
         output: &mut Output,
     ) -> Result<(), Mismatch> {
-        let of_record = record.key.clone();
+        let record_key = record.key.clone();
         if record.value.is_none() {
             // A tombstone follows a delete event so that compaction can remove the key.
-            if let Some(key) = of_record {
+            if let Some(key) = record_key {
                 output.change(KeyFrom::Record(key), None, record.offset);
             }
             return Ok(());
@@ -61,14 +57,14 @@ impl TableDecoder {
             return self.accept(record, partition, invalid, output).map(drop);
         }
         let matches_no_column = debezium.matches_no_column(&self.value_slots);
-        let is_copy = of_record.is_none() && keys.primary.is_none();
+        let is_copy = record_key.is_none() && keys.primary.is_none();
         // A removal must be applied after the record that has added its copy. Only one partition gives that order.
         if is_copy && operation != Operation::Nothing && (partition.index.0 != 0 || keys.indexes.is_empty()) {
             return Err(
                 "the record has no key; the table needs a PRIMARY KEY, or all such records in partition 0".to_owned()
             );
         }
-        let key = |built, is_valid| match &of_record {
+        let key = |built, is_valid| match &record_key {
             Some(key) => KeyFrom::Record(key.clone()),
             None if is_copy => KeyFrom::Copy { built, is_valid },
             None => KeyFrom::BuiltRow(built),
@@ -76,7 +72,7 @@ impl TableDecoder {
         if operation == Operation::Delete || (is_copy && matches!(operation, Operation::Put { is_update: true, .. })) {
             let built = output.keep.len();
             let mut is_valid = true;
-            if of_record.is_none() {
+            if record_key.is_none() {
                 let first = before.ok_or("the record has no key and does not contain the previous row")?;
                 is_valid = self.build(record, partition, Some(&text), first).is_empty();
                 output.keep.push(false);
@@ -88,23 +84,23 @@ impl TableDecoder {
             let mut kept = if is_update && !is_copy { self.unchanged(&text, first) } else { Vec::new() };
             let mut invalid = self.build(record, partition, Some(&text), first);
             // With `keeps_unfit_rows`, an invalid value gives a row with a placeholder, instead of no row.
-            if self.keeps_unfit_rows && of_record.is_some() {
+            if self.keeps_unfit_rows && record_key.is_some() {
                 // An omitted value does not violate NOT NULL.
                 invalid.retain(|(column, _)| !kept.contains(column));
             }
 
             let is_valid = invalid.is_empty();
             // If the new row is invalid, the old row of its primary key is deleted, so that no outdated values remain.
-            // `unknown_key` has the columns of the primary key that are invalid, and that keep their earlier values.
-            let unknown_key = self.accept(record, partition, invalid, output).inspect_err(|reason| {
-                if of_record.is_none() && !is_copy && reason != LATE {
+            // The invalid columns of the primary key, which `accept` returns, keep their earlier values.
+            let invalid_key_columns = self.accept(record, partition, invalid, output).inspect_err(|reason| {
+                if record_key.is_none() && !is_copy && reason != LATE {
                     output.change(KeyFrom::BuiltRow(built), None, record.offset);
                 }
             })?;
             if matches_no_column && is_valid && !is_update {
                 self.report_no_column(record, partition, output);
             }
-            kept.extend(unknown_key);
+            kept.extend(invalid_key_columns);
             output.put(key(built, is_valid), record.offset, kept);
         }
         Ok(())

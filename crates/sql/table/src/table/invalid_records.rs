@@ -1,19 +1,20 @@
-//! Decides what the decoder does with a record that does not fit its table.
+//! Decides what the decoder of a table does with a record that does not fit the columns.
 //!
-//! An append-only table omits it. In a table with keys, that would delete the row of its key, or leave an outdated one. So
-//! `{"id": 1, "name": "Ann", "balance": 5000000000}` gives the row `(1, 'Ann', NULL)` if `balance` is an `int`. The NULL is a
-//! *placeholder*. The rejection names its column, and `unfit_rows.rs` keeps readers from taking it for a value.
+//! An append-only table omits such a record. In a table with keys, that would delete the row of its key, or leave an
+//! outdated one. So the decoder of such a table has `keeps_unfit_rows`, and keeps as much of the row as it can.
 //!
-//! Invariant: each placeholder is named in [`Rejected::unfit_columns`], or in the `kept` columns of its change.
+//! For example, `{"id": 1, "name": "Ann", "balance": 5000000000}` gives the row `(1, 'Ann', NULL)` if `balance` is an
+//! `int`. The NULL is a *placeholder*, and its column is *unfit*. The record is also reported as `Rejected` with that
+//! column, and `unfit_rows.rs` keeps readers from taking the placeholder for a value.
 //!
-//! A column with a placeholder is *unfit*. The decoder has `keeps_unfit_rows` if its table allows such rows. A record
-//! is *late* if its time is before the watermark of the table. It is omitted, and does not replace the row of its key.
+//! `TableDecoder` (`table.rs`) first *builds* a row, by appending one value to the builder of each column, and then
+//! calls `accept`. A builder cannot take a value back, so `Output::keep` says for each built row whether it stays. If a
+//! record has given no row, for example because it is not JSON, the decoder calls `reject`. That gives its key a row of
+//! placeholders (`output.put`), or deletes the key (`output.change` with `None`). Only a *late* record, whose time is
+//! before the watermark of the table, leaves the old row in place.
 //!
-//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
-//! the changes of keys. It first *builds* a row, by appending one value to the builder of each column. A builder cannot
-//! take a value back, so `Output::keep` says for each built row whether it stays. `output.put` gives a key the last row
-//! that stays, with the `kept` columns taken from its previous row. `output.change` with `None` deletes a key. The
-//! `source` of a column is the part of the record that it reads.
+//! Invariant: each placeholder is named in [`Rejected::unfit_columns`], or among the columns that its change takes from
+//! the previous row of the key.
 
 use std::sync::Arc;
 
@@ -55,9 +56,9 @@ impl TableDecoder {
         let row = key.map(|key| format!(" in row {}", String::from_utf8_lossy(key))).unwrap_or_default();
         let reason = format!("column \"{}\"{row}: {reason}", self.columns[*column].name);
         let unfit_columns = Vec::from_iter(invalid.iter().map(|(column, _)| *column));
-        let unknown_key = self.in_primary_key(&unfit_columns);
+        let unfit_key_columns = self.in_primary_key(&unfit_columns);
         output.rejected.push(Rejected { has_row: true, unfit_columns, ..Rejected::new(record, partition, reason) });
-        Ok(unknown_key)
+        Ok(unfit_key_columns)
     }
 
     /// Reports a record that has not given a row. If it has a key, it still replaces the row of that key.

@@ -1,19 +1,15 @@
-//! Finds the byte ranges in the JSON of a record from which its columns are read. In `{"id":7,"note":"x"}`, the column
-//! `id` is the byte `7`. A stored table keeps both the row and the record, and uses these ranges to remove from the
-//! record what the row has too (`last_records/templates.rs`).
+//! Finds the byte ranges in the JSON of a record from which its columns are read.
 //!
-//! Finding the ranges needs a scan of the JSON, which decoding has just done for a new record. So a decoder can keep
-//! its results in [`LocatedValues`], and only records that were stored earlier are scanned again.
+//! A stored table keeps both the row and the record of each key. To store no value twice, it removes from the record
+//! what the row has too (`last_records/templates.rs`). For that, it must know where these values are.
 //!
-//! A scan fills one *slot* for each column, with the position of its value. Of a Debezium change event, the table keeps
-//! only the new row, and the least that must surround it: `{"op":"u","after":` is then the *opening*, and `}` the
-//! *closing*.
+//! For example, take the Debezium change event `{"op":"u","before":null,"after":{"id":7,"note":"x"}}`. The table keeps
+//! only the *row* `{"id":7,"note":"x"}`, and the least that must surround it: the *opening* `{"op":"u","after":` and
+//! the *closing* `}`. The *fields* are the ranges of `7` and `"x"`. A plain JSON value is all row.
 //!
-//! This file extends `TableDecoder` (`table.rs`), which decodes the records of a table's topic into Arrow rows and into
-//! the changes of keys. Its field `value` has the paths to scan for, and `value_slots` has the result of the last scan.
-//! The `source` of a column names its slot. `select_version` switches these paths to the column names that a record of
-//! one of our sources was written with. `placeholders` recognizes the text that Debezium writes instead of an unchanged
-//! large value.
+//! The ranges come from `TableDecoder` (`table.rs`), whose scan of the JSON leaves the position of each column in a
+//! *slot* of `value_slots`. A new record has just been scanned, so `note_parts` saves its ranges in [`LocatedValues`].
+//! For a record that was stored earlier, `packing.rs` calls `locate`, which scans it again.
 
 use std::ops::Range;
 
@@ -109,6 +105,7 @@ impl TableDecoder {
         partition: PartitionId,
         parts: &mut ValueParts,
     ) -> Result<(), SqlError> {
+        // A source has written the record with the names that the columns had at that time.
         self.select_version(partition.topic, record.schema_version())?;
         parts.is_fully_declared = self.has_all_columns();
 
@@ -139,7 +136,9 @@ impl TableDecoder {
         self.schema_versions.is_some()
     }
 
-    /// For a change event with a new row, returns whether it is an update, and the names of the fields whose values it has.
+    /// For a change event with a new row, returns whether it is an update, and the names of the fields whose values it
+    /// has. That excludes a field with the *placeholder*, the text that Debezium writes instead of an unchanged large
+    /// value.
     pub(crate) fn given_fields(&mut self, record: &Record, partition: PartitionId) -> Option<(bool, Vec<String>)> {
         let Enveloped::Debezium { debezium, .. } = &self.envelope else { return None };
         let prefixed = self.schema_headers.with_prefixes(std::slice::from_ref(record));
