@@ -1,20 +1,19 @@
-//! Applies the commands that create, move and abandon data shards, in the main shard.
+//! Applies the commands that create, move and abandon data shards.
 //!
-//! A *data shard* is a further Raft group that stores the records of some partitions on three members. It keeps a new
-//! batch *staged* until the main shard has assigned its offsets in a *decision*, and then *places* that decision. The
-//! *map* lists all data shards with their members.
+//! The *main shard* is the Raft group of all members, so each member stores all its records. To store more, a topic can
+//! be *spread* over *data shards*, which are further Raft groups of three members. The main shard still assigns all
+//! offsets. It sends them to a data shard as numbered *decisions*, which wait in `queue(shard)` until the data shard
+//! has *placed* them, that is, carried them out. The main shard also keeps the *map* of all data shards and their
+//! members.
 //!
-//! The main shard also assigns partitions (`spread`) and decides staged batches (`order`). A data shard runs the same
-//! `ShardState`, but its log only stages batches and places decisions (`replica`).
+//! For example, `PlanShard` with generation 0 creates shard 1 on the members 1, 2 and 3. A later *plan* with the
+//! members 1, 2 and 4 moves one replica, and starts a *job* that tracks this move. The leader of shard 1 sends
+//! `ReportShard` with its term and its progress, and the job ends when the plan is completed. If all three replicas are
+//! lost, `AbandonShard` gives up their records, and assigns the partitions to another data shard.
 //!
-//! The *main shard* is the Raft group of all members. `ShardState` (`apply/state.rs`) is the state machine that every
-//! member builds by applying the committed entries of the log. Its `derived` is the part that readers share, such as
-//! the `catalog` of topics. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are
-//! not known to be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last
-//! entry of its log that was ordered (`at`). A *plan* lists the members that should have a data shard, and its
-//! `generation` is 0 for a new shard. A *job* tracks one move of a replica, or the removal of a member. A *standby* is
-//! a member in a second region, with a replica of every shard. A partition is *spread* if a data shard stores its
-//! records. `last_incarnation` numbers the replicas.
+//! `dispatch.rs` calls these methods of `ShardState`, the state machine that applies the log. Each changes a copy of
+//! the map, and then publishes it in `DerivedState`, which other threads read. `spread` assigns partitions, `order`
+//! makes the decisions, and `replica` is the side of the data shard.
 
 mod align;
 mod jobs;
@@ -93,13 +92,15 @@ impl ShardState {
         answer
     }
 
-    /// Adds the replicas of the standbys to `map`, and makes it the current map.
+    /// Makes `map` the current map. It first adds the replicas of the *standbys*, the members in a second region that
+    /// have a copy of every shard. `last_incarnation` is the counter that gives each new replica its identity.
     pub(crate) fn publish_shard_map(&mut self, mut map: ShardMap) {
         let before = Arc::clone(&self.derived.shard_map.borrow());
         map.assign_standbys(&before, self.derived.members().roles(), &mut self.counters.last_incarnation);
         self.derived.set_shard_map(map);
     }
 
+    /// Applies `PlanShard`. A new shard also gets its queue, whose first decision has the default configs of topics.
     pub(crate) fn plan_shard(&mut self, time: TimestampMs, plan: &PlanShard) -> Result<(), ShardRefusal> {
         let mut map = self.derived.copy_shard_map();
         map.plan(plan, &mut self.counters.last_incarnation)?;

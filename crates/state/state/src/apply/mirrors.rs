@@ -1,15 +1,12 @@
-//! Applies the steps of a Kafka source, which copies topics from another cluster with their offsets.
+//! Applies `AdvanceMirror`, with which a Kafka source copies topics from another cluster with their offsets.
 //!
-//! One step can create topics, append batches, copy the committed offsets of groups, and store the progress of the
-//! source. It is checked first, and then applied as a whole. The copies are *mirrored topics*: only their source writes
-//! to them, until it is promoted or dropped.
+//! The copies are *mirrored topics*. Only their source writes to them, until it is dropped, or is promoted because this
+//! cluster takes over from the other one. The source sends its work in numbered *steps*, each of which is one command.
 //!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.append(id)` records
-//! that a partition has grown, for the next checkpoint and for the views, and `log().wake()` wakes its waiting readers.
-//! `circumstances` returns the leader epoch and the time that an append gets. The steps of a source are numbered, and
-//! `check_next_step` refuses any but the next one, so a retry is never applied twice. A source is *promoted* when this
-//! cluster takes over from the other one.
+//! For example, step 8 creates the topic `orders`, appends its offsets 0 to 99, copies a group's committed offset 40,
+//! and stores the progress of the source. `advance_mirror` first checks all of this, and then applies it as a whole. If
+//! the source repeats step 8 after a timeout, it is refused, because only step 9 can follow. So nothing is applied
+//! twice.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +58,8 @@ impl ShardState {
         Ok(())
     }
 
-    /// With `None`, the topics of `source` become writable.
+    /// Gives the mirrored topics of `source` to the source `to`, for a rename. With `None`, they become ordinary,
+    /// writable topics.
     pub(crate) fn pass_mirrored_topics(&mut self, source: &str, to: Option<&str>) {
         if self.derived.catalog.read().topics().any(|topic| topic.is_mirror_of(source)) {
             let passed = Arc::make_mut(&mut self.derived.catalog_mut()).pass_mirrored(source, to);

@@ -1,20 +1,17 @@
-//! What a promotion reads and changes in the state of shard 0. A *promotion* lets a standby in a second region take
-//! over after the primary region was lost. The standby makes its region the primary one, and itself the only voter of
-//! each data shard.
-//!
-//! No command makes these changes. The caller stores the changed state as the result of a new entry.
+//! Reads and changes the state of shard 0 for a *promotion*, in which a member in a second region (a *standby*) takes
+//! over after the primary region was lost.
 //!
 //! Shard 0 is the Raft group that orders all writes. A *data shard* is a further group that stores the records of some
-//! partitions, and `OrderBatches` in shard 0 refers to entries of its log. The logs reach a standby independently, so
-//! it can continue only from an entry of shard 0 whose references it has. The lost entries and the new ones form two
-//! *timelines*. An *incarnation* is the number that identifies one replica of a data shard.
+//! partitions. The command `OrderBatches` in shard 0 assigns offsets to such records, and refers to the entry `at` of
+//! the data shard that has them. The logs reach a standby independently of each other.
 //!
-//! `ShardState` (`state.rs`) is the state machine of shard 0, and `DerivedState` is its part that other threads read.
-//! `OrderBatches` assigns offsets to the numbered batches of a data shard, and its `at` is the entry of that shard
-//! which has them. `ReportShard` records a term of its leader. In the map of the data shards, the *plan* (`wanted`)
-//! lists the replicas that should vote, and a new plan has a higher `generation`. `keep_only` makes one replica the
-//! only voter, and `adopt_data_shard` also gives the shard a new term. The *bucket* is the object store that has copies
-//! of the logs.
+//! For example, entry 900 of shard 0 orders the batches of entry 52 of a data shard, but the standby has that log only
+//! up to entry 50. [`DerivedState::has_referenced_entries`] is then false for entry 900, so the standby continues from
+//! 899. With the shards stopped, it calls [`ShardState::promote_data_shard`] to become the only voter of each data
+//! shard, and [`ShardState::promote_member`] to make its region the primary one.
+//!
+//! No command makes these changes. The caller stores the changed state as the result of a new entry. The lost entries
+//! and the new ones form two *timelines*, which can both have copies in the same object store, the *bucket*.
 
 use std::sync::Arc;
 
@@ -27,15 +24,16 @@ use crate::apply::{DerivedState, SKIPPED_BATCHES, ShardState};
 /// Both timelines store their logs in one bucket, where shard 0 names an entry of a data shard by its LSN alone. A data
 /// shard therefore does not use the lost LSNs again.
 const SKIPPED_LSNS: u64 = 1 << 32;
-/// The lost entries can have created replicas, whose objects in the bucket are named by their incarnations.
+/// An *incarnation* is the number that identifies a replica, and names its objects in the bucket. The lost entries can
+/// have created replicas, so their numbers are skipped.
 const SKIPPED_INCARNATIONS: u32 = 1000;
 
 impl DerivedState {
     /// Whether the replicas have all that the next `entry` of this main shard refers to. `end_of` returns the last
     /// entry of a replica, or `None` if that shard is not to be checked.
     ///
-    /// A replica must also reach each recorded term. Its log then has no entry that a later leader has replaced by an
-    /// ordered one.
+    /// A replica must also reach each term that `ReportShard` records for a leader of its shard. Otherwise its log
+    /// could have an entry that this leader has replaced by another one with the same LSN.
     pub fn has_referenced_entries(&self, entry: &Entry, end_of: impl Fn(ShardId) -> Option<(Term, Lsn)>) -> bool {
         // A command that apply refuses can refer to a log that no longer exists.
         entry.commands.iter().all(|command| match command {
@@ -56,8 +54,12 @@ impl DerivedState {
 }
 
 impl ShardState {
-    /// Like [`Self::adopt_data_shard`], but all replicas keep their identities, and so their files and their objects in
-    /// the bucket. The plan gives the further votes to `peers`, the other running members of the region.
+    /// Makes `node` the only voter of `shard` in a new term, and returns its identity and the entry at which it must be
+    /// stored. Unlike in [`Self::adopt_data_shard`], all replicas keep their identities, and so their files and their
+    /// objects in the bucket.
+    ///
+    /// `wanted` lists the replicas that should vote later. It also gets some of `peers`, the other running members of
+    /// the region, and a higher `generation` then marks it as a new plan to carry out.
     pub fn promote_data_shard(
         &mut self,
         shard: ShardId,

@@ -1,16 +1,15 @@
 //! Applies `UpdateSink`, with which a sink stores its progress.
 //!
-//! A sink into a topic of this cluster sends its records or events in the same command. They are stored together with
-//! its position, so a crash neither loses nor repeats them. This file also leaves a note for the sinks when a restore
-//! has lost entries, or when a topic is deleted before they have delivered it.
+//! A *sink* delivers changes to a target, and must know after a crash where to continue. So it stores its position in
+//! the log, and the state machine keeps that in `derived.sinks`. If the target is a topic of this cluster, the same
+//! command also has the records or events.
 //!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.sinks` has the
-//! progress of all sinks, and its `check` refuses an update from an earlier run of a sink. `update.created` tells a
-//! sink from a later one with the same name. `check_writer(…, None)` refuses a topic that only a source or SQL may
-//! write. `refuse_after_erasure` is true if records were erased from the topic after the sink has read its input at
-//! `read_at`, because the events could bring that data back. In a nested `Result`, the outer error is a failure of the
-//! disk, and the inner one is the refusal that the proposer gets.
+//! For example, a sink has read its input up to LSN 500, and sends this position with ten records. `update_sink` checks
+//! the command, and then stores both, so a crash neither loses nor repeats the records. If the sink was dropped
+//! meanwhile, or the command comes from an earlier run of it, neither is stored.
+//!
+//! This file also leaves a warning in the progress of the sinks when a restore has lost entries, or when a topic is
+//! deleted before they have delivered it.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +22,7 @@ use daybook_types::{Lsn, Offset, TimestampMs};
 use crate::apply::state::ShardState;
 
 impl ShardState {
+    /// The outer error is a failure of the disk, and the inner one is the refusal that the sink gets.
     pub(crate) fn update_sink(
         &mut self,
         at: EntryId,
@@ -45,6 +45,8 @@ impl ShardState {
     }
 
     /// Unlike records, events can be refused. So they are appended first, and the position is stored only with them.
+    /// They are also refused if records were erased from their topic after the sink has read its input at `read_at`,
+    /// because they could bring that data back.
     fn append_events_of_sink(
         &mut self,
         at: EntryId,
@@ -64,6 +66,9 @@ impl ShardState {
         Ok(self.append_events(at, time, events)?.map(drop).map_err(SinkRefusal::Events))
     }
 
+    /// Refuses an update from a dropped sink, even if a later one has the same name (`created` differs), or from an
+    /// earlier run. Also refuses records for a topic that is internal, has event streams, or belongs to a source or to
+    /// SQL.
     fn check_sink(&self, update: &UpdateSink) -> Result<(), SinkRefusal> {
         let found = self.derived.definitions.borrow().get(&update.sink).map(|found| (found.kind, found.created));
         if found != Some((DefinitionKind::Sink, update.created)) {

@@ -1,25 +1,20 @@
 //! Applies `CommitWrites`, the commit of a SQL transaction.
 //!
-//! Transactions run without locks, so conflicts are found here. The commit is refused if another writer has changed one
-//! of its keys or locked rows since it read them, if a definition that it used has changed, or if its input has had an
-//! erasure. Otherwise its topics, records and definitions all change at this LSN.
+//! Transactions run without locks, so conflicts are found here, when every member applies the commit from the log. This
+//! code (*apply*) cannot decode records. So the session first compares its keys with the records of other writers, and
+//! sends a *condition* for each topic: the hashes of its keys, and the offsets up to which it has compared them.
 //!
-//! Apply cannot undo a change. So everything that can be refused is checked before the first one.
+//! For example, a session has updated key 7, and has compared up to offset 100. The partition now ends at 103. If these
+//! three records come from SQL commits, `recent_keys` has their hashes, and the commit succeeds unless that of 7 is
+//! among them. If it is, or if a Kafka producer has written one of the records, the answer is `Unchecked`. The session
+//! then compares the records itself, and fails or tries again.
 //!
-//! A *condition* names the hashes of the keys that the session has written in a topic, and the offsets up to which it
-//! has compared them with other writes. Apply cannot decode records, so it compares the hashes with those of the later
-//! SQL commits (`recent_keys.rs`). `Unchecked` means that it has found a possible conflict, or cannot tell.
+//! The commit is also refused if a row was locked or a definition has changed since the session read it, or if its
+//! input has had an *erasure*, whose removed records the commit could bring back. Apply cannot undo a change, so all
+//! checks precede the first one. Then the topics, records and definitions all change at this LSN.
+//!
 //! A transaction can also *stage* its records before the commit, in a Kafka transaction. `commit.end` then ends that,
 //! and its markers make the records visible.
-//!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.append(id)` records
-//! that a partition has grown, for the next checkpoint and for the views, and `log().wake()` wakes its waiting readers.
-//! `catalog_after` and `definitions_after` try the changes on copies. An *erasure* is a command that removes selected
-//! records, usually those of one person. `commit.reads` has the LSN at which each input topic was read, so
-//! `refuse_after_erasure` can tell whether the commit would bring such data back. A *derivation* records that a topic
-//! has data of another one, for later erasures. A *watermark* is the event time before which a table ignores new rows.
-//! A *spread* topic is stored in further Raft groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -91,6 +86,7 @@ impl ShardState {
         trims.iter().for_each(|trim| _ = self.trim(at.lsn, trim));
         self.append_rows(at, time, &catalog, commit)?;
         self.note_row_locks(at.lsn, time, &catalog, commit);
+        // A *derivation* records that a topic has data of another one, so that a later erasure can follow the data.
         commit.derivations.iter().for_each(|note| self.note_derivation(note.topic, &note.from));
 
         // Last, because a view starts as soon as it is defined.
@@ -117,6 +113,7 @@ impl ShardState {
         Ok(())
     }
 
+    /// Tries the deletions, creations and renames of topics on a copy of the catalog, and returns that copy.
     fn catalog_after(&self, commit: &CommitWrites) -> Result<Arc<Catalog>, CommitRefusal> {
         let mut catalog = self.derived.catalog();
         for id in &commit.delete_topics {
@@ -151,7 +148,8 @@ impl ShardState {
         topics.try_for_each(|topic| self.check_topic_source(topic, None))
     }
 
-    /// A table omits a row that is before its watermark when the row becomes visible.
+    /// Refuses a row whose time is before the *watermark* of its table, the time up to which the table assumes that all
+    /// rows have arrived. The table would omit that row.
     fn check_event_times(&self, lsn: Lsn, commit: &CommitWrites) -> Result<(), CommitRefusal> {
         for &(watermark, time_us) in &commit.event_times {
             let (current, _) = self.derived.inspect_watermarks(|all| all.at(watermark, lsn));
@@ -216,6 +214,8 @@ impl ShardState {
         self.partitions.get(&id).map(|partition| partition.stored().end).unwrap_or_default()
     }
 
+    /// Adds to `recent_keys` that the records at `offsets` have keys with these `hashes`, for the checks of later
+    /// commits.
     fn note_keys(&mut self, id: PartitionId, offsets: Range<Offset>, hashes: &[u32]) {
         self.recent_keys.entry(id).or_default().push(offsets.start, offsets.end, hashes);
         self.changed.recent_keys.insert(id);
@@ -231,7 +231,8 @@ impl ShardState {
         }
     }
 
-    /// A truncation must not remove a part of another transaction.
+    /// The trims that empty the truncated topics, except for the staged records of this commit. Fails while another
+    /// transaction is open there, because a trim would remove only a part of it.
     fn truncations(&self, catalog: &Catalog, commit: &CommitWrites) -> Result<Vec<TrimPartition>, CommitRefusal> {
         let producer = commit.end.as_ref().map(|end| end.producer.id);
         let mut trims = Vec::new();

@@ -1,16 +1,14 @@
-//! Prepares the state of a stopped shard 0 (the log that orders all writes) to continue after a restore, a recovery or
-//! a promotion has lost its latest entries.
+//! Prepares the state of a stopped shard 0 (the log that orders all writes) to continue after it has lost its latest
+//! entries. That happens in a restore from a backup, or when a remaining member or a second region takes over.
 //!
-//! New writes will get the LSNs and offsets of the lost ones, while clients and sinks still have the old numbers. So
-//! the state begins a new *timeline*, which is a branch of the history with its own id. It also skips the producer ids
-//! and event positions that may have been given out, and fences all transactional producers.
+//! For example, a partition had reached offset 120, but the restored state ends at 100. New records will get the
+//! offsets 100 to 119 again, while consumers and sinks still remember the old ones. So before the shard starts,
+//! [`ShardState::begin_timeline`] begins a new *timeline*, which is a branch of the history with its own id. In
+//! `lost_epochs`, it records that a higher leader epoch begins at offset 100, by which Kafka's consumers detect the
+//! truncation. It also warns the sinks, and fences all transactional producers.
 //!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. A *recovery* continues from
-//! one member after the majority was lost, and a *promotion* from a member in a second region. `$all` is the order of
-//! all events, in which each has a *position*. `lost_epochs` has, for each partition, the first leader epoch and offset
-//! of the new timeline, so that Kafka's consumers can detect the truncation. `spread_epoch` is the epoch of a partition
-//! that another Raft group stores.
+//! Other numbers that may have been given out are skipped: producer ids, and the *positions* that number the events of
+//! all streams (the order `$all`).
 
 use std::sync::Arc;
 
@@ -73,6 +71,8 @@ impl ShardState {
         }
     }
 
+    /// The first leader epoch and offset of the new timeline in each partition. A partition whose records are in
+    /// another Raft group has its own epoch, `spread_epoch`.
     fn timeline_start(&self, new: &NewTimeline) -> TimelineStart {
         let skipped = leader_epoch(Term(new.skipped_terms));
         let first_after = |last: LeaderEpoch| LeaderEpoch(last.0.saturating_add(skipped.0));

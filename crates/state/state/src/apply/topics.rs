@@ -1,20 +1,15 @@
 //! Applies the commands that create, change and delete topics, and that change the broker configs which are their
 //! defaults.
 //!
-//! The catalog only has the list of topics. This file makes the rest of the state follow it: it creates and removes the
-//! partitions, starts or drops the index of an event topic, and assigns a spread topic to data shards. Deleting a topic
-//! also removes the offsets that groups have committed in it.
+//! The catalog only has the list of topics, and `change_catalog` changes one of them. But much other state depends on a
+//! topic. `dispatch.rs` therefore calls these methods of `ShardState`, the state machine that applies the log, and they
+//! make the rest follow the catalog.
 //!
-//! A *spread* topic stores its records in *data shards*, which are further Raft groups. An *event topic* is indexed by
-//! streams, and has the events of one *category*, such as `order`. A *derivation* records that a topic has data of
-//! another one, so that an erasure can follow it.
-//!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `change_catalog` changes one
-//! topic, and notes that for the next checkpoint and for readers. `creates_spread` and `will_be_spread` check whether a
-//! topic may be spread, and `spread` then assigns its partitions. `decide_deletion` and `decide_defaults` queue a
-//! change for the data shards to repeat. `check_not_captured` and `check_keys_may_move` protect a topic into which a
-//! source copies a table. A topic `is_automatic` if a client's first use has created it.
+//! For example, `CreateTopic` for `orders` with three partitions adds it to the catalog, and creates the partitions. If
+//! its configs make it an *event topic*, whose keys name event streams, it also gets an index of these streams. If they
+//! make it *spread*, `spread` assigns its partitions to *data shards*, further Raft groups that store their records.
+//! `DeleteTopic` removes the partitions with the index and the committed offsets of groups. The methods `decide_…`
+//! queue such a change for the data shards to repeat.
 
 use std::sync::Arc;
 
@@ -103,10 +98,12 @@ impl ShardState {
         }
     }
 
+    /// Whether the new topic will be spread. Fails if its configs ask for that, but it is not possible.
     pub(crate) fn creates_spread(&self, create: &CreateTopic) -> Result<bool, TopicRefusal> {
         self.will_be_spread(create.id, &create.name, &create.configs.iter().cloned().collect())
     }
 
+    /// Deletes a topic with all state that belongs to it. Refuses a topic into which a source still copies a table.
     pub(crate) fn delete_topic(&mut self, at: EntryId, time: TimestampMs, id: TopicId) -> Result<(), TopicRefusal> {
         self.check_not_captured(id)?;
 
@@ -121,7 +118,9 @@ impl ShardState {
         Ok(())
     }
 
-    /// Leaves the catalog alone if it knows all of `from`, because each change makes its readers copy it.
+    /// Records that the topic `id` is *derived from* the topics in `from`: it has copies of their data, which an
+    /// erasure of that data must follow. Leaves the catalog alone if it knows all of them, because each change makes
+    /// its readers copy it.
     pub(crate) fn note_derivation(&mut self, id: TopicId, from: &DerivedFrom) {
         let is_new =
             self.derived.catalog.read().topic_by_id(id).is_some_and(|topic| !topic.derived_from.includes(from));
@@ -167,6 +166,8 @@ impl ShardState {
         Ok(())
     }
 
+    /// Applies `CreatePartitions`. More partitions move keys, so `check_keys_may_move` refuses a topic into which a
+    /// source copies a table.
     pub(crate) fn add_partitions(&mut self, create: CreatePartitions) -> Result<(), TopicRefusal> {
         self.check_partition_count(create.total.max(1))?;
         self.check_keys_may_move(create.id)?;

@@ -1,21 +1,23 @@
-//! Applies the commands of Kafka's transactions.
+//! Applies the commands of Kafka's transactions, which SQL and sources also use under ids with their own prefixes.
 //!
-//! `crate::transaction` decides whether the producer may take the step. This file carries out the result in the other
-//! state: it appends the batches, and at the end writes a marker to each partition and commits or discards the offsets
-//! of groups. All that happens within one entry, so a transaction needs no second phase and is never half committed.
+//! A transaction can write to several partitions and commit the offsets of consumer groups, all or nothing.
+//! `crate::transaction` (here `derived.transactions`) only decides whether a producer may make a request. This file
+//! carries out the result in the partitions and groups. `dispatch.rs` calls it for each such command in the log.
 //!
-//! SQL and sources use these transactions too, under ids with their own prefixes. With `joins`, a write adds its
-//! partition or group to the transaction by itself. `seen` is an LSN that was applied before the request was sent, by
-//! which apply recognizes a delayed request. A *timeline* begins when a restore or a promotion has lost entries.
+//! For example, a producer copies records from `orders` to `invoices`:
 //!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `derived.transactions` has
-//! the state of each transactional id. When a transaction ends, it returns an `Ending` with its partitions and groups,
-//! which `end_if` carries out. `changed.append(id)` records that a partition has grown, for the next checkpoint and for
-//! the views, and `log().wake()` wakes its waiting readers. `circumstances` returns the leader epoch and the time that
-//! an append gets. `check_topic_writer` refuses a topic that belongs to SQL or to another source, and
-//! `check_topic_source` only the latter. `note_uncommitted` tells the conflict check of SQL commits that these offsets
-//! change no key yet. A *sweep* is the command that aborts a timed-out or hanging transaction, or forgets an unused id.
+//! 1. `init_producer` gives it a producer id and an epoch, and aborts an open transaction of its predecessor.
+//! 2. `append_to_transaction` appends its batch to `invoices`. The partition must have been added to the transaction,
+//!    unless the command has `joins`, which adds it.
+//! 3. `commit_offsets_in_transaction` stores its offset in `orders` as pending.
+//! 4. `end_transaction` gets an `Ending` with these partitions and groups. `carry_out_ending` writes a marker to
+//!    `invoices`, and commits the offset.
+//!
+//! The last step happens within one entry, so a transaction needs no second phase and is never half committed.
+//!
+//! A request can be delayed on its way to the log. So a command can have `seen`, an LSN that was applied before the
+//! request was sent. An addition or an end is refused if the producer has ended a transaction after that LSN, and
+//! offsets are refused if it has sent other offsets since.
 
 use daybook_command::state_machine::EntryId;
 use daybook_command::{
@@ -47,12 +49,13 @@ impl ShardState {
         let allocate = || self.counters.allocate_producer_id(base, time);
         let initialised = self.derived.transactions.write().init(init, time, allocate);
         let (producer_identity, ending) = initialised?;
-        self.end_if(at, time, ending);
+        self.carry_out_ending(at, time, ending);
         Ok(producer_identity)
     }
 
-    /// Fences a producer whose transactional id existed only in lost entries. It would otherwise get that id again as if
-    /// it had expired, although another producer may have replaced it. The known ids were fenced when the timeline began.
+    /// Fences a producer whose transactional id existed only in entries that a restore or a promotion has lost. It
+    /// would otherwise get that id again as if it had expired, although another producer may have replaced it. The
+    /// known ids were fenced when the new *timeline*, the history after that loss, began.
     fn refuse_lost_producer(&self, init: &InitProducer) -> Result<(), TransactionRefusal> {
         let Some((producer, epoch)) = init.expected else { return Ok(()) };
         let is_earlier = self.derived.timelines().is_some_and(|timelines| timelines.is_earlier_producer(producer));
@@ -71,6 +74,7 @@ impl ShardState {
         let id = append.partition;
         let unknown = AppendRefusal::UnknownPartition { partition: id };
         let Some(topic) = self.derived.catalog.read().topic_by_id(id.topic).cloned() else { return Err(unknown) };
+        // Only its source may write to the topic of a source. Some other topics accept only the writes of SQL.
         if append.transactional_id.as_str().starts_with(SQL_TRANSACTION_PREFIX) {
             self.check_topic_source(&topic, None)?;
         } else {
@@ -89,6 +93,7 @@ impl ShardState {
         if count > 0 {
             self.changed.append(id);
             partition.log().wake();
+            // The conflict check of SQL commits must know that these offsets change no key yet.
             self.note_uncommitted(id, appended.base_offset..appended.next_offset);
         }
         Ok(appended)
@@ -141,10 +146,11 @@ impl ShardState {
         if end.seen.is_some() {
             self.derived.transactions.write().note_end(end.producer.id, at.lsn);
         }
-        self.end_if(at, time, ending);
+        self.carry_out_ending(at, time, ending);
         Ok(producer_identity)
     }
 
+    /// Applies a cleanup: it aborts a transaction that has timed out or hangs, or forgets an unused transactional id.
     pub(crate) fn sweep_transaction(
         &mut self,
         at: EntryId,
@@ -154,7 +160,7 @@ impl ShardState {
         match sweep {
             SweepTransaction::TimedOut { producer, started } => {
                 let ending = self.derived.transactions.write().time_out(producer, *started, time)?;
-                self.end_if(at, time, Some(ending));
+                self.carry_out_ending(at, time, Some(ending));
                 Ok(())
             }
             SweepTransaction::Unused { transactional_id, unused_ms } => {
@@ -175,6 +181,8 @@ impl ShardState {
         }
     }
 
+    /// Aborts the transaction that `producer` has open in `partition`. If a transactional id owns it, it is aborted in
+    /// all its partitions. Otherwise only this partition gets a marker.
     fn abort_hanging(
         &mut self,
         at: EntryId,
@@ -190,20 +198,20 @@ impl ShardState {
         if let Some((current, _)) = known.filter(|(current, _)| epoch < *current) {
             return Err(TransactionRefusal::Fenced { epoch, current });
         }
-        let whole = self.derived.transactions.write().abort_hanging(partition, producer, time);
-        if whole.is_some() {
-            self.end_if(at, time, whole);
+        let ending = self.derived.transactions.write().abort_hanging(partition, producer, time);
+        if ending.is_some() {
+            self.carry_out_ending(at, time, ending);
         } else if known.is_some_and(|(_, is_open)| is_open) {
             let partitions = [partition].into();
             let groups = Default::default();
-            self.end_if(at, time, Some(Ending { producer, epoch, commits: false, partitions, groups }));
+            self.carry_out_ending(at, time, Some(Ending { producer, epoch, commits: false, partitions, groups }));
         }
         Ok(())
     }
 
     /// Writes markers to all partitions and offsets to all groups, makes them visible atomically, then wakes waiting
     /// readers.
-    fn end_if(&mut self, at: EntryId, time: TimestampMs, ending: Option<Ending>) {
+    fn carry_out_ending(&mut self, at: EntryId, time: TimestampMs, ending: Option<Ending>) {
         let Some(Ending { producer, epoch, commits, partitions, groups }) = ending else { return };
         // A batch for a data shard (a further Raft group) arrives here later than it was sent. The recorded end keeps
         // it from joining the next transaction.

@@ -1,19 +1,20 @@
-//! Finds the partitions and offsets of events: by stream and version, by position in the order of all events, or by
-//! *term*, which is the hash of a type or a tag. The newest events are indexed in memory, in *generations*, and the
-//! older ones in the index store, so each lookup combines both.
+//! Finds where events are stored, with the index of all event streams (`StreamIndex`).
 //!
-//! Memory is read first, under its lock, together with its first position. Older events are then read from the store. A
-//! generation released in between is already in the store.
+//! An event is a record in a partition, but clients do not ask for offsets. They name its *version*, which is its
+//! number in its stream, or its *position*, which is its number among all events, or they search for a type or a tag.
 //!
-//! A stored value (a *chunk*) has many events, and its key names the first of them. A *run* is a series of events with
-//! consecutive positions and offsets in one partition. `Touched` has the events that one generation has added to a
-//! stream.
+//! For example, an event is version 3 of `order-7`, has the position 9000 and the tag `paid`, and is at offset 512:
 //!
-//! `StreamIndex` (`index.rs`) is the index of all event streams, as readers share it. Its `memory` has the generations,
-//! and `memory.from()` is their first position. `kv` is the *index store*, the key-value store on disk to which a
-//! checkpoint moves a generation. `topics` maps each topic to the short number that the index uses. In the store,
-//! `Space::Versions` is keyed by stream id and version, `Space::Positions` by position, and `Space::Terms` by term and
-//! position.
+//! - [`StreamIndex::locations`] finds the offset from the stream and the version, in `Space::Versions`.
+//! - [`StreamIndex::located`] finds it from the position, in `Space::Positions`. Events with consecutive positions and
+//!   offsets in one partition are stored together as a *run*.
+//! - `term_positions` finds the position from a *term*, which is the hash of a tag or a type, in `Space::Terms`.
+//!
+//! These spaces are parts of `kv`, the key-value *store* on disk. One value there, a *chunk*, has many events, and its
+//! key names the first of them. The events from the position `memory.from()` on are instead indexed in memory, in
+//! *generations* that checkpoints move to the store. So each lookup combines both. It reads memory together with that
+//! first position, under one lock, and older events from the store. A generation that is released in between is already
+//! in the store.
 
 use daybook_kv::{KvError, Space, Store};
 use daybook_types::codec::DecodeError;
@@ -63,6 +64,8 @@ impl StreamIndex {
         self.locations_of(number, name, Some(id), from, to)
     }
 
+    /// The index names a topic by a short number. `touched` has the events that one generation has added to the stream,
+    /// and `memory_from` becomes its first version in memory. Only earlier versions are read from the store.
     pub(crate) fn locations_of(
         &self,
         topic: TopicNumber,
@@ -205,7 +208,8 @@ impl StreamIndex {
         }
     }
 
-    /// May end where the store ends and memory begins: ask again from there.
+    /// Up to `limit` stored events from `from` up to `to`, where memory begins. The caller must ask again for later
+    /// ones.
     fn stored_ascending(&self, from: Position, to: Position, limit: ReadLimit) -> Result<Vec<Located>, KvError> {
         let mut found = Vec::new();
         let Some(kv) = &self.kv else { return Ok(found) };
@@ -243,6 +247,7 @@ impl StreamIndex {
         Ok(())
     }
 
+    /// Adds the events of `run` whose positions are at least `from`, and below `to`.
     fn add_run(
         &self,
         run: &Run,
@@ -405,6 +410,8 @@ fn chunk_at(kv: &Store, space: Space, from: &[u8], to: &[u8]) -> Result<Option<b
     Ok(kv.range(space, from, to).next_back().transpose()?.map(|(key, _)| key))
 }
 
+/// Decodes a chunk of `Space::Positions`. Each run has its topic, its partition, its offset relative to the end of the
+/// previous run, its length, and for each event its version plus 1, or 0 if it has none.
 fn for_each_run(key: &[u8], value: &[u8], mut each: impl FnMut(&Run, &[Option<StreamVersion>])) -> Result<(), KvError> {
     let first = <[u8; 8]>::try_from(key).map_err(|_| bad_key(Space::Positions))?;
     let mut position = Position(u64::from_be_bytes(first));
@@ -436,6 +443,7 @@ fn for_each_run(key: &[u8], value: &[u8], mut each: impl FnMut(&Run, &[Option<St
     read().map_err(|fault| malformed(Space::Positions, &fault))
 }
 
+/// Decodes a chunk of `Space::Terms`, in which each position is the distance from the previous one, or from the key.
 fn term_chunk(key: &[u8], value: &[u8]) -> Result<Vec<Position>, KvError> {
     let mut position = second_of_pair(key).ok_or_else(|| bad_key(Space::Terms))?;
     let mut bytes = value;

@@ -1,19 +1,20 @@
-//! The rules for each step of a Kafka transaction: starting a producer, adding partitions, writing, and ending it.
+//! The rules for each request of a Kafka transaction: starting a producer, adding partitions, writing, and ending it.
 //!
-//! A transactional id belongs to one producer at a time. A new producer gets a higher *epoch*, and the requests of the
-//! older one are then refused, which is called *fencing*. Clients repeat requests whose answers were lost, so each rule
-//! also recognizes a retry. A step that ends a transaction returns an `Ending`, which the caller carries out in the
-//! partitions and groups.
+//! A transactional id belongs to one producer at a time, and clients repeat requests whose answers were lost. So each
+//! rule must refuse a replaced producer, but recognize a retry. `Transactions` has the state of each id, a
+//! `Transactional`, and `apply/transactions.rs` calls these rules for each command in the log.
 //!
-//! When the epochs of a producer id are exhausted, the transactional id *rotates* to a new producer id with epoch 0.
-//! `seen` in a command is an LSN that was applied before its request was sent. A request can be delayed on its way from
-//! another member, and `seen` shows whether it can be older than the producer's last end.
+//! For example, the id `billing` has the producer id 5 with *epoch* 2, and an open transaction. A new instance calls
+//! `init`, and gets epoch 3. Requests with epoch 2 are then refused, which is called *fencing*. `init` also returns an
+//! `Ending`, which lists the partitions and groups in which the caller must abort the open transaction.
 //!
-//! `Transactions` (`transactions.rs`) has one `Transactional` for each transactional id in `by_id`, and `put` replaces
-//! one. A `Transactional` has the current `producer` and `epoch`, and the `phase` of its transaction; `open()` returns
-//! the partitions and groups of an ongoing one. `previous_producer` and `previous_epoch` recognize the retry of the
-//! request that has raised them. `ended` and `sent_offsets` are the LSNs of its last recorded end and offsets.
-//! `changed` lists the ids that the next checkpoint must store.
+//! A producer can also raise its own epoch. The old one is then saved as `previous_epoch`, to recognize a retry of that
+//! request. When the epochs are exhausted, the id *rotates* to a new producer id with epoch 0, and `previous_producer`
+//! serves the same purpose.
+//!
+//! A request can be delayed on its way from another member. So a command can have `seen`, an LSN that was applied
+//! before its request was sent. It is refused if that precedes the producer's last end (`ended`). A request with
+//! offsets is compared with the last offsets (`sent_offsets`) instead.
 
 use daybook_command::{
     AddToTransaction, EndTransaction, InitProducer, ProducerIdAllocated, TransactionRefusal, TransactionalProducer,
@@ -140,15 +141,15 @@ impl Transactions {
 
     /// Records an end for [`Self::has_ended_after`], and for the commands that have `seen`.
     pub fn note_end(&mut self, producer: ProducerId, lsn: Lsn) {
-        self.note(producer, |found| found.ended = lsn);
+        self.change_by_producer(producer, |found| found.ended = lsn);
     }
 
     /// Records offsets for [`Self::check_after_offsets`].
     pub fn note_offsets(&mut self, producer: ProducerId, lsn: Lsn) {
-        self.note(producer, |found| found.sent_offsets = lsn);
+        self.change_by_producer(producer, |found| found.sent_offsets = lsn);
     }
 
-    fn note(&mut self, producer: ProducerId, change: impl FnOnce(&mut Transactional)) {
+    fn change_by_producer(&mut self, producer: ProducerId, change: impl FnOnce(&mut Transactional)) {
         if let Some(id) = self.by_producer.get(&producer)
             && let Some(found) = self.by_id.get_mut(id)
         {
@@ -223,7 +224,8 @@ impl Transactions {
 
         let id = &end.producer.transactional_id;
         let found = self.by_id.get(id).ok_or_else(|| TransactionRefusal::UnknownId { transactional_id: id.clone() })?;
-        let taken = if end.bumps_epoch { found.end_with_bump(end, time, ids) } else { found.end_plainly(end, time) };
+        let taken =
+            if end.bumps_epoch { found.end_with_bump(end, time, ids) } else { found.end_without_bump(end, time) };
         match taken? {
             None => Ok((found.producer_identity(), None)),
             Some((next, ending)) => Ok((self.put_and_answer(id, next), ending)),
@@ -289,7 +291,7 @@ impl Transactions {
         let unknown = || TransactionRefusal::UnknownId { transactional_id: transactional_id.clone() };
         let found = self.by_id.get(transactional_id).ok_or_else(unknown)?;
         if found.producer != producer.id {
-            return Err(found.not(producer));
+            return Err(found.other_producer(producer));
         }
         if found.epoch != producer.epoch {
             return Err(TransactionRefusal::Fenced { epoch: producer.epoch, current: found.epoch });
@@ -313,9 +315,9 @@ impl Transactional {
     }
 
     /// The epoch does not change, so only the state distinguishes an end from its retry.
-    fn end_plainly(&self, end: &EndTransaction, time: TimestampMs) -> Ended {
+    fn end_without_bump(&self, end: &EndTransaction, time: TimestampMs) -> Ended {
         if end.producer.id != self.producer {
-            return Err(self.not(&end.producer));
+            return Err(self.other_producer(&end.producer));
         }
         if end.producer.epoch != self.epoch {
             return Err(self.fenced(&end.producer));
@@ -338,7 +340,7 @@ impl Transactional {
         let is_repeated_rotation =
             id == self.previous_producer && is_exhausted(epoch) && self.epoch == ProducerEpoch(0);
         if id != self.producer && !is_repeated_rotation {
-            return Err(self.not(&end.producer));
+            return Err(self.other_producer(&end.producer));
         }
         let is_ended = matches!(self.phase, Phase::Committed | Phase::Aborted);
         let is_repeated = is_ended && (is_repeated_rotation || epoch.next() == self.epoch);
@@ -392,7 +394,7 @@ impl Transactional {
         Ending { producer: self.producer, epoch, commits, partitions, groups }
     }
 
-    fn not(&self, producer: &TransactionalProducer) -> TransactionRefusal {
+    fn other_producer(&self, producer: &TransactionalProducer) -> TransactionRefusal {
         let transactional_id = producer.transactional_id.clone();
         TransactionRefusal::OtherProducer { transactional_id, producer: producer.id, current: self.producer }
     }

@@ -1,27 +1,22 @@
-//! Makes the states of a stopped data shard and of the stopped main shard fit together, for a restore, a recovery or a
-//! repair.
+//! Makes the states of a stopped data shard and of the stopped main shard fit together, for a restore, a recovery, a
+//! promotion or a repair.
 //!
-//! The main shard has the offsets of a spread partition, and the data shard has its records. After a loss, their logs
-//! can end at different times. Suppose that the partition ends at offset 120 in the main shard, and at 100 in the data
-//! shard. The shorter copy is then extended with batches without records, and the offsets 100 to 119 are reported as
-//! lost.
+//! A partition can be in two Raft groups: the *main shard* assigns its offsets, and a *data shard* stores its records.
+//! The data shard *stages* each new batch under a number. The main shard *orders* it, which means that it queues a
+//! numbered *decision* with its offsets. The data shard then *places* that decision, and so appends the batch. After a
+//! loss, the two logs can end at different times.
 //!
-//! Apply never calls this. The caller stores both states as the results of new entries, with which new logs begin.
+//! Suppose that a partition ends at offset 120 in the main shard, and at 100 in the data shard. The offline commands of
+//! `crates/app/node` call [`ShardState::align_replica`], with the state of the main shard as `self`, and that of the
+//! data shard on one member as `replica`:
 //!
-//! Either shard can have lost entries, so both states may change. In `recover`, the main shard is complete and keeps
-//! running, so only the replica changes.
+//! 1. `place_pending` places the decisions that are still in the queue. If the replica has staged their batches, it now
+//!    ends at 120 too, and nothing is lost.
+//! 2. Otherwise `align_topics` gives the replica the topics of the main shard, and extends the shorter copy of each
+//!    partition with batches without records. The offsets 100 to 119 are reported as lost.
 //!
-//! A *data shard* is a Raft group that stores the records of *spread* partitions; `replica` is its state on one member.
-//! It *stages* each new batch under a number. The main shard *orders* the batch, which means that it makes a numbered
-//! *decision* with its offsets. The replica then *places* that decision, and so appends the batch. `placement.from` is
-//! the first offset of a partition that is in the data shard.
-//!
-//! `ShardState` (`apply/state.rs`) is the state machine of a shard, and `self` is that of the main shard, the Raft
-//! group of all members. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are not
-//! known to be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last entry
-//! of its log that was ordered (`at`). A replica is a `ShardState` too. Its `derived.staged` has the staged batches,
-//! and `counters.placed` is the number of its next decision. `place` returns `None` if a decision does not fit its
-//! state. `restart_at(n)` discards all staged batches, and continues their numbers at `n`.
+//! Either shard can have lost entries, so both states may change. The caller stores them as the results of new entries,
+//! with which new logs begin. (In `recover`, the main shard is complete and keeps running.)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -61,8 +56,9 @@ impl ShardState {
         self.derived.copy_shard_map().active().map(|(id, _)| (id, self.queue(id).lock().at)).collect()
     }
 
-    /// Leaves `replica` with all decisions placed and nothing staged. There is no mismatch if it is at its position.
-    /// `uncommitted_term` is the last term of its log, unless all its entries were committed.
+    /// Leaves `replica` with all decisions placed and nothing staged. There is no mismatch if it has reached the entry
+    /// that [`Self::data_shard_positions`] names. `uncommitted_term` is the last term of its log, unless all its
+    /// entries were committed.
     pub fn align_replica(
         &mut self,
         shard: ShardId,
@@ -71,7 +67,7 @@ impl ShardState {
     ) -> Result<Vec<Mismatch>, RestoreError> {
         let queue = self.derived.queue(shard).ok_or(RestoreError::Misfit { shard })?;
         if uncommitted_term.is_some_and(|term| term < queue.lock().term) {
-            // A later leader can have staged other batches under these numbers.
+            // A later leader can have staged other batches under these numbers, so the staged ones are discarded.
             replica.derived.staged.lock().batches.restart_at(0);
         }
 
@@ -80,6 +76,7 @@ impl ShardState {
             None => self.align_topics(shard, replica).ok_or(RestoreError::Misfit { shard })?,
         };
 
+        // The replica continues with the next decision, and with the next batch number, that the main shard expects.
         let progress = queue.lock().progress();
         replica.counters.placed = progress.decided;
         replica.derived.staged.lock().batches.restart_at(progress.ordered.0);
@@ -163,6 +160,8 @@ impl ShardState {
         Some(mismatches)
     }
 
+    /// Gives both copies of a partition the same offsets. Returns those that only one of them had, which can be none.
+    /// `None` if the replica cannot take the partition.
     fn align_partition(&mut self, id: PartitionId, replica: &mut Self) -> Option<(MismatchKind, Range<Offset>)> {
         let (ordered, placement) = self.partitions.get(&id).and_then(|own| Some((own.stored(), own.placement()?)))?;
         if !replica.partitions.contains_key(&id) {
@@ -177,7 +176,8 @@ impl ShardState {
             .get_mut(&id)?
             .align(copy, AppendContext { leader_epoch, time: self.clock, log_append_time: false });
 
-        // A replica begins at `from` without any trim.
+        // Both copies are trimmed to the later of their starts. But `placement.from` is the first offset that the data
+        // shard has ever stored, so a replica that begins there was not trimmed, and its start does not count.
         let start = if stored.start > placement.from { stored.start.max(ordered.start) } else { ordered.start };
         for state in [self, replica] {
             state.changed.append(id);

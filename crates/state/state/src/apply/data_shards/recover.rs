@@ -1,27 +1,23 @@
 //! Continues a data shard that has lost its majority from one remaining replica, for `daybook cluster recover-shard`.
-//! The main shard keeps running, and can have assigned offsets to records that this replica lacks. Those offsets are
-//! filled with batches without records.
 //!
-//! The main shard applies `RecoverShard`. The member of the replica then closes it, and changes its state as a
-//! [`RecoveryPlan`] says. A report of the loss runs the same plan on a copy of that state.
+//! A *data shard* is a Raft group that stores the records of some partitions, and *stages* each new batch under a
+//! number. The *main shard*, the group of all members, *orders* the batch: it queues a numbered *decision* with its
+//! offsets. Trims and changes of topics are decisions too. The data shard *places* (carries out) the decisions in their
+//! order, and the main shard then forgets them. So a replica that was behind can need decisions that no longer exist.
+//!
+//! For example, a partition ends at offset 100 in the remaining replica, and at 130 in the main shard, which keeps
+//! running. The queue still has the decision for 120 to 129, and the replica has staged that batch.
+//!
+//! 1. The main shard applies `RecoverShard`. That makes this replica the only voter, and queues a decision `Recover`.
+//! 2. The member of the replica takes a [`RecoveryPlan`] from its state of the main shard: the queued decisions, and an
+//!    *outline* with the present state of the partitions, which replaces the forgotten decisions.
+//! 3. It closes the replica, and calls [`RecoveryPlan::carry_out`] on its state. That fills 100 to 119 with a batch
+//!    without records, appends the staged batch at 120, and returns 100 to 119 as lost.
+//!
+//! A report of the loss runs the same plan on a copy of that state.
 //!
 //! Invariant: afterwards the replica has the partitions of the main shard with the same ends, and has every record that
 //! was in its own log with a decision, or in a decision that the main shard still had.
-//!
-//! A data shard *stages* each new batch under a number. The main shard *orders* it, which means that it queues a
-//! numbered *decision* with the batch's offsets. Trims and changes of topics are decisions too. The replica *places*
-//! the decisions in their order, and the main shard then forgets them. So a replica that is behind can need decisions
-//! that no longer exist. The *outline*, which is the present state of the partitions in the main shard, replaces those.
-//!
-//! A *data shard* is a Raft group that stores the records of some partitions, and the *main shard* is the group of all
-//! members. `ShardState` (`apply/state.rs`) is the state machine of either, and `DerivedState` its part that other
-//! threads read. `queue(shard)` is what the main shard keeps for one data shard: the `decisions` that are not known to
-//! be placed, the number of the next batch to decide (`ordered`), the `term` of its leader, and the last entry of its
-//! log that was ordered (`at`). A replica is a `ShardState` too. Its `derived.staged` has the staged batches, and
-//! `counters.placed` is the number of its next decision. `place` returns `None` if a decision does not fit its state.
-//!
-//! `Append` and `Discard` each consume the oldest staged batch. `Inline` carries its batch itself, and `Marker` ends a
-//! transaction. A `Stamp` has the offset, the leader epoch and the time that the main shard has assigned.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -65,7 +61,7 @@ pub struct RecoveryPlan {
     /// From `progress.placed` on. They include every change that the outline shows, unless it was placed.
     decisions: Vec<Decision>,
     pub progress: OrderProgress,
-    /// The recorded term.
+    /// The term of the data shard that the main shard has recorded.
     pub term: Term,
     time: TimestampMs,
 }
@@ -108,6 +104,8 @@ impl DerivedState {
 }
 
 impl ShardState {
+    /// Applies `RecoverShard` in the main shard. It is stale if the replica is not in the map, if the next batch to
+    /// order is not `recover.ordered`, or if another recovery is pending.
     pub(crate) fn recover_shard(
         &mut self,
         lsn: Lsn,
@@ -184,12 +182,15 @@ impl RecoveryPlan {
         Some(lost.into_iter().filter_map(still_stored).collect())
     }
 
+    /// The decisions of the plan that `replica` has not placed. `counters.placed` is the number of its next decision.
     fn unplaced(&self, replica: &ShardState) -> &[Decision] {
         let placed = replica.counters.placed.0.saturating_sub(self.progress.placed.0);
         self.decisions.get(placed as usize..).unwrap_or_default()
     }
 
-    /// Keeps only the staged batches to which `decisions` refer, or that follow those.
+    /// Keeps only the staged batches to which `decisions` refer, or that follow those. `Append` and `Discard` each
+    /// consume the oldest staged batch, and `ordered` is the number of the first batch without a decision. So counting
+    /// back from it gives the batch that the first of them needs. `restart_at` discards all staged batches.
     fn match_staged(&self, replica: &ShardState, decisions: &[Decision], last_term: Term) {
         let before_recovery = decisions.iter().find_map(|decision| match decision {
             Decision::Recover { ordered, term, .. } => Some((*ordered, *term)),
@@ -231,8 +232,9 @@ impl RecoveryPlan {
         Some(())
     }
 
-    /// A decision has no effect if its batch is missing, or if the outline has already made its change. `rest` begins
-    /// with `decision`.
+    /// Places `decision`, after filling the lost offsets before its `stamp`, which has the offset that the main shard
+    /// has assigned. `Inline` carries its batch itself, and `Marker` ends a transaction. A decision has no effect if
+    /// its batch is missing, or if the outline has already made its change. `rest` begins with `decision`.
     fn place_if_possible(
         &self,
         replica: &mut ShardState,

@@ -1,17 +1,18 @@
-//! Apply in a data shard, which stores the records of some partitions for the main shard.
+//! Applies the log of a *data shard*, a Raft group that stores the records of some partitions.
 //!
-//! Its log has two commands. One *stages* a batch: it is kept under a number, without offsets. The other *places* the
-//! decisions that the main shard has made, in their order. A decision appends or discards the oldest staged batch, or
-//! repeats a change such as a trim.
+//! A data shard assigns no offsets. The *main shard*, the Raft group of all members, does that for all partitions, but
+//! sees only the headers of the batches. So a write takes three steps:
 //!
-//! It judges nothing. A decision that does not fit means that the two logs have different histories, and stops apply.
+//! 1. `StageBatch` *stages* a producer's batch here: it is kept under the number 41, for example, without offsets.
+//! 2. The leader *orders* it: it sends the header to the main shard ([`DerivedState::next_order`]). That answers with a
+//!    numbered *decision*, such as "append at offset 100". Its `Stamp` has this offset, the leader epoch and the time.
+//! 3. `PlaceDecisions` *places* the decision here: the oldest staged batch, 41, is appended at offset 100.
 //!
-//! The *main shard* is the Raft group of all members, and assigns all offsets. `ShardState` (`apply/state.rs`) is the
-//! state machine that every member builds by applying the committed entries of the log. Its `derived` is the part that
-//! readers share, such as the `catalog` of topics. A data shard runs the same type, and `counters.placed` is the number
-//! of its next decision. `changed.append(id)` records that a partition has grown, for the next checkpoint and for the
-//! views, and `log().wake()` wakes its waiting readers. A `Stamp` has the offset, the leader epoch and the time that
-//! the main shard has assigned. To *order* a batch is to send its header to the main shard for a decision.
+//! Other decisions discard the oldest staged batch, or repeat a change of the main shard, such as a trim.
+//! `counters.placed` is the number of the next one. The data shard never refuses a decision. One that does not fit
+//! means that the two logs have different histories, and stops the state machine.
+//!
+//! Both kinds of shards run the same state machine, `ShardState`. `DerivedState` is its part that other threads read.
 
 use std::sync::Arc;
 
@@ -99,6 +100,7 @@ impl ShardState {
         Ok(self.counters.placed)
     }
 
+    /// Shows readers the progress after the entry that was just applied, and wakes them if it has changed.
     pub(crate) fn publish_staged(&self) {
         let mut staged = self.derived.staged.lock();
         let now = StageProgress {
@@ -165,6 +167,7 @@ impl ShardState {
         Some(())
     }
 
+    /// Returns the partition if it ends exactly at `stamp.offset`, and lists it as changed for the next checkpoint.
     fn partition_to_extend(&mut self, id: PartitionId, stamp: Stamp) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&id).filter(|partition| partition.stored().end == stamp.offset)?;
         self.changed.append(id);

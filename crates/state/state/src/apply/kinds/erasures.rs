@@ -1,19 +1,19 @@
 //! Applies the command `Erase`, and saves the erasures in checkpoints.
 //!
-//! An *erasure* is a set of rules that select records, usually those of one person. Apply only stores the rules, and
-//! reads no records. It completes them with the current ends of the partitions, and with rules for the topics that have
-//! dead letters of the selected records or events that they have caused. Readers then omit the selected data, and each
-//! member rewrites its files.
+//! An *erasure* is a set of rules that select records, usually those of one person. The state machine (*apply*) reads
+//! no records, and only completes and stores the rules. Readers then omit the selected data, and each member rewrites
+//! its files.
 //!
-//! A write can have read its data before an erasure, and arrive after it. Apply refuses such a command, because it
-//! would bring the data back.
+//! For example, a rule selects the key `ann` in the topic `customers`, whose partition ends at offset 500. `erase` sets
+//! the rule's `ends` to 500, so later records with that key stay. It also adds rules for the topics that have copies:
+//! *dead letters*, which are records that could not be delivered, and events that a sink has appended because of these
+//! records.
 //!
-//! `ShardState` (`apply/state.rs`) is the state machine that every member builds by applying the committed entries of
-//! the log. Its `derived` is the part that readers share, such as the `catalog` of topics. `changed.erasures_of_entry`
-//! has the new erasures until the entry is complete, and `changed.erasures` counts those that are not saved yet. A
-//! *checkpoint* saves the replicated state in the *index store*, an embedded key-value store, so that a restart need
-//! not apply the whole log. `MapKind` is the trait through which one part of the state is saved there as keys and
-//! values. A rule applies only to the offsets before its `ends`, so later records are not erased.
+//! A write can have read `customers` before the erasure, and arrive after it. It would bring the data back, so the code
+//! that applies such a write first asks `refuse_after_erasure`.
+//!
+//! A *checkpoint* saves the state on disk as keys and values. `ErasuresKind` stores each erasure there under its
+//! number. Erasures are only added, so `changed.erasures` just counts the last ones, which are not saved yet.
 
 use std::sync::Arc;
 
@@ -44,6 +44,8 @@ impl DerivedState {
 }
 
 impl ShardState {
+    /// Returns the LSN of the erasure, which is the original one for a repeated command. The erasure waits in
+    /// `erasures_of_entry` until [`Self::publish_erasures`] is called at the end of the entry.
     pub(crate) fn erase(&mut self, lsn: Lsn, time: TimestampMs, Erase(asked): &Erase) -> Lsn {
         if let Some(known) = self.derived.erasures().get(asked.id) {
             return known.lsn;
