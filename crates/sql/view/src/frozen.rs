@@ -6,8 +6,8 @@
 //! its store for everything else.
 //!
 //! `FrozenStates` has these read-only copies, and `live/output.rs` adds them. The methods of `SharedView`, which is
-//! what a running relation shares with its readers, choose between them and the current state in the lock `kept`. In
-//! the example, `state_to_read` gives a query at LSN 100 the frozen copy.
+//! what a running relation shares with its readers, choose between them and the current state in the lock `published`.
+//! In the example, `state_to_read` gives a query at LSN 100 the frozen copy.
 //!
 //! The views of the table begin their own step only when the table has finished. A query that joins the table with such
 //! a view still needs LSN 100 then. So a frozen state can outlive its step, until `trim_frozen` finds that the views
@@ -122,16 +122,16 @@ impl SharedView {
 
     /// The current state. `None` if it is not open, or if a large step has locked it.
     pub(crate) fn current_state(&self) -> Option<PublishedGuard<'_>> {
-        let mut guard = self.kept.try_read();
+        let mut guard = self.published.try_read();
         while guard.is_none() && !self.frozen.is_in_step() {
-            guard = self.kept.try_read_for(LOCK_WAIT_MAX);
+            guard = self.published.try_read_for(LOCK_WAIT_MAX);
         }
         RwLockReadGuard::try_map(guard?, Option::as_ref).ok()
     }
 
     /// A recent state, for counts and estimates. It does not wait for a large step. `None` if the relation is not open.
     pub(crate) fn recent_state(&self) -> Option<PublishedGuard<'_>> {
-        let after_step = || RwLockReadGuard::try_map(self.kept.read(), Option::as_ref).ok();
+        let after_step = || RwLockReadGuard::try_map(self.published.read(), Option::as_ref).ok();
         self.current_state().or_else(|| self.frozen.of_running_step()).or_else(after_step)
     }
 

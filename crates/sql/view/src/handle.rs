@@ -10,8 +10,8 @@
 //! (`needed`), for example because of a division by zero.
 //!
 //! The other methods report the state, size and lag of the relation for monitoring and for planning. All read the
-//! `SharedView`, in which the job publishes its rows (the lock `kept`) and its `status`. Methods for further subjects
-//! are in their own files, such as `subscription.rs` and `index/range.rs`.
+//! `SharedView`, in which the job publishes its rows (the lock `published`) and its `status`. Methods for further
+//! subjects are in their own files, such as `subscription.rs` and `index/range.rs`.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -188,7 +188,7 @@ impl ViewHandle {
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.
     pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
         let keys = IndexKey::new(&self.shared.schema, parts).ok()?.with_collated(&self.shared.schema);
-        let published = self.shared.kept.read();
+        let published = self.shared.published.read();
         let published = published.as_ref()?;
         let entry_bytes = keys.iter().map(|key| published.indexes.entry_bytes(key)).sum::<Option<u64>>()?;
         Some(entry_bytes.saturating_mul(published.result.count()))
@@ -231,7 +231,7 @@ impl ViewHandle {
 
     /// Some of the rows that the query cannot compute now.
     pub fn failing_rows(&self) -> Result<Vec<FailingRow>, SnapshotError> {
-        let rows = self.shared.kept.read().as_ref().map(|published| published.failing.list(LISTED_MAX));
+        let rows = self.shared.published.read().as_ref().map(|published| published.failing.list(LISTED_MAX));
         rows.unwrap_or(Ok(Vec::new())).map_err(|error| self.shared.unreadable(error))
     }
 

@@ -10,8 +10,8 @@
 //!
 //! This file extends `SharedView` (`shared.rs`), which is what a running relation shares with its readers. Its
 //! `links()` name the sinks that read it, and `current_links()` is `None` until they reflect the latest definitions.
-//! `kept.window` has the recent changes, and `window.held` the older ones that only holds keep. A `Piece` describes one
-//! change or a part of it. A *changelog* is the topic to which a view writes its changes.
+//! `published.window` has the recent changes, and `window.held` the older ones that only holds keep. A `Piece`
+//! describes one change or a part of it. A *changelog* is the topic to which a view writes its changes.
 
 mod size;
 pub(crate) mod subscribers;
@@ -109,7 +109,11 @@ impl SharedView {
     pub fn load(&self, piece: &Piece) -> Result<Arc<Change>, RunError> {
         let loaded = match &piece.rows {
             Some(rows) => Ok(Some(Arc::clone(rows))),
-            None => self.kept.read().as_ref().map_or(Ok(None), |kept| kept.window.load(piece, &kept.held)),
+            None => self
+                .published
+                .read()
+                .as_ref()
+                .map_or(Ok(None), |published| published.window.load(piece, &published.held)),
         };
 
         // The store is not that of the reader, so its damage must not rebuild the reader.
@@ -119,8 +123,8 @@ impl SharedView {
     }
 
     fn has_no_change_after(&self, lsn: Lsn) -> bool {
-        let kept = self.kept.read();
-        let window = kept.as_ref().filter(|kept| kept.is_exact).map(|kept| &kept.window);
+        let published = self.published.read();
+        let window = published.as_ref().filter(|published| published.is_exact).map(|published| &published.window);
         window.is_some_and(|window| window.pieces_after(lsn).is_ok_and(|mut later| later.next().is_none()))
     }
 
@@ -146,8 +150,8 @@ impl SharedView {
         self.holders.0.lock().sinks = sinks;
 
         let hold = self.held_after();
-        let mut kept = self.kept.write();
-        let Some(window) = kept.as_mut().map(|kept| &mut kept.window) else { return false };
+        let mut published = self.published.write();
+        let Some(window) = published.as_mut().map(|published| &mut published.window) else { return false };
         window.held.hold = hold;
         window.trim(now);
 

@@ -50,7 +50,7 @@ impl ViewHandle {
             // `read_at` is the LSN up to which the rows reflect all erasures. A view keeps the records that were erased
             // after its state was created (`origin`), whereas a table applies each erasure in place.
             let erased =
-                view.kept.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.erased));
+                view.published.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.erased));
             let read_at = Lsn(view.links().origin.0.saturating_sub(1)).max(erased.unwrap_or_default());
             view.status.details().names.values().for_each(|topic| from.add(topic, derivation, read_at));
         }

@@ -1,7 +1,7 @@
 //! Everything that readers see of an open table or view: its rows, indexes, recent changes (`window`) and failing rows.
 //!
-//! The runner of the relation changes it under the write lock `SharedView::kept`. Queries, subscriptions, sinks and
-//! dependent views take the read lock, so all parts that they see belong to the same LSN.
+//! The runner of the relation changes it under the write lock `SharedView::published`. Queries, subscriptions, sinks
+//! and dependent views take the read lock, so all parts that they see belong to the same LSN.
 //!
 //! A *step* is one atomic update of the relation. An *erasure* removes chosen records, usually those of one person, and
 //! a table must not be read until it has applied it. The `codec` encodes the rows, and its address also tells whether

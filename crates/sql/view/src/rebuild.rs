@@ -10,7 +10,7 @@
 //! says that it is still running.
 //!
 //! The methods belong to `RunContext`, which exists even while the state is closed. Its `dir` is the directory of the
-//! state, and `origin` names the input topics. Setting `shared.kept` to `None` withdraws the rows from readers.
+//! state, and `origin` names the input topics. Setting `shared.published` to `None` withdraws the rows from readers.
 
 use crate::checkpoint::stored_input;
 use crate::run_context::RunContext;
@@ -24,7 +24,7 @@ const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table a
 impl RunContext {
     /// Discards the state, replaces it by that of another member, or stalls. `cause` says why it cannot be used.
     pub fn rebuild_without_loss(&self, cause: &str) -> Result<(), RunError> {
-        *self.shared.kept.write() = None;
+        *self.shared.published.write() = None;
         self.shared.set_state(ViewState::Opening);
 
         // `incomplete` names a topic that has lost records which the state can contain. If there is none, `complete_at`
@@ -60,7 +60,7 @@ impl RunContext {
 
     /// Like [`Self::discard_state`], for a caller that has logged its reason.
     pub fn remove_stored_state(&self) -> Result<(), RunError> {
-        *self.shared.kept.write() = None;
+        *self.shared.published.write() = None;
 
         let is_first_build = self.is_first_build();
         if let Err(error) = std::fs::remove_dir_all(set_aside(&self.dir))

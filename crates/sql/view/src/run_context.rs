@@ -59,7 +59,7 @@ pub(crate) struct RunContext {
 impl RunContext {
     /// Withdraws the published rows, reports `state` and pauses. Returns true if a stop was requested.
     pub fn withdraw_and_pause(&self, state: ViewState, pause: Duration) -> bool {
-        *self.shared.kept.write() = None;
+        *self.shared.published.write() = None;
         self.shared.set_state(state);
         let mut stop = self.shared.requests.subscribe();
         let until = Instant::now() + pause;

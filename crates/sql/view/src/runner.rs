@@ -67,7 +67,7 @@ impl Runner {
         let ended = AssertUnwindSafe(self.work()).catch_unwind().await;
         let name = self.context.shared.name();
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
-        *self.context.shared.kept.write() = None;
+        *self.context.shared.published.write() = None;
         self.context.shared.frozen.clear();
         self.context.shared.registration.set_earlier_result(None);
 
@@ -281,7 +281,7 @@ impl Runner {
         }
 
         if self.context.shared.requests.wants_rebuild() {
-            *self.context.shared.kept.write() = None;
+            *self.context.shared.published.write() = None;
             self.context.shared.frozen.clear();
             self.context.shared.requests.set_wants_rebuild(false);
             return Err(RunError::Rebuild("the stored rows differ from the topic".to_owned()));

@@ -12,7 +12,7 @@ impl Views {
     /// Reads the files of all views once. Blocks. `worked` receives byte counts, and returns whether to continue.
     pub fn scrub(&self, worked: &mut dyn FnMut(u64) -> bool) {
         for view in self.with_tables() {
-            let tables = view.shared.kept.read().as_ref().map(|published| published.tables.clone());
+            let tables = view.shared.published.read().as_ref().map(|published| published.tables.clone());
             if let Some(tables) = tables {
                 tables.scrub(worked);
                 view.shared.interest.wake(Lsn(0));

@@ -52,7 +52,7 @@ pub(crate) struct SharedView {
     /// The topic its changes are written to.
     pub topic: Option<String>,
     /// The rows, indexes and recent changes that readers see. `None` while the runner has not opened the stored state.
-    pub kept: RwLock<Option<Published>>,
+    pub published: RwLock<Option<Published>>,
     pub frozen: FrozenStates,
     /// The latest readable LSN. Waiters also wake when the view's state changes.
     pub lsn: watch::Sender<Lsn>,
@@ -147,9 +147,10 @@ impl SharedView {
         }
     }
 
-    pub fn gone(&self, wanted: Lsn, gone: HistoryGap) -> SnapshotError {
+    /// Builds the error for a read at `wanted`, which is older than the history or was skipped by a step.
+    pub fn history_gap_error(&self, wanted: Lsn, gap: HistoryGap) -> SnapshotError {
         let view = self.name();
-        match gone {
+        match gap {
             HistoryGap::Before { oldest } => SnapshotError::TooOld { view, wanted, oldest },
             HistoryGap::Skipped { before, after } => SnapshotError::Skipped { view, wanted, before, after },
         }

@@ -9,8 +9,8 @@
 //! therefore needs the lock of the relation only while it is created. In both places, a row is under its *storage key*,
 //! which is its encoded key, or the whole row if the relation has no key.
 //!
-//! The methods belong to `SharedView`, in whose lock `kept` the job of a relation publishes its rows. Queries reach
-//! them through `ViewHandle`.
+//! The methods belong to `SharedView`, in whose lock `published` the job of a relation publishes its rows. Queries
+//! reach them through `ViewHandle`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) type Entries = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), T
 impl SharedView {
     /// As of `at`, or as of now.
     pub(crate) fn snapshot(self: &Arc<Self>, at: Option<Lsn>) -> Result<Snapshot, SnapshotError> {
-        let published = self.kept.read();
+        let published = self.published.read();
         let at = at.or_else(|| Some(published.as_ref()?.lsn)).unwrap_or_default();
         self.snapshot_of(self.readable(published.as_ref(), at)?, at)
     }
@@ -171,7 +171,7 @@ impl SharedView {
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
         let mut later: HashMap<Box<[u8]>, i64> = HashMap::new();
-        for piece in published.window.after(at).map_err(|gone| self.gone(at, gone))? {
+        for piece in published.window.after(at).map_err(|gap| self.history_gap_error(at, gap))? {
             let change = self.load_recent_change(published, piece)?;
             let rows = published.window.encoded(&change, &published.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {

@@ -6,7 +6,7 @@
 //!
 //! A *checkpoint* is the last consistent state that a relation has written to its key-value store (`Tables`). Each
 //! entry of a dump has a *section*, which begins with the name of the relation's directory. `SharedView` (`shared.rs`)
-//! is what the job of one table or view shares with its readers. Its `kept` has the open store, or `None` if the
+//! is what the job of one table or view shares with its readers. Its `published` has the open store, or `None` if the
 //! relation is not running. In its status, `stored_offsets` has the first offset of each partition that the checkpoint
 //! lacks. A directory with the extension `REPLACED` exists while one store is being exchanged for another.
 
@@ -53,7 +53,7 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
     }
     let export = move || -> Result<DumpPages, TablesError> {
         // A snapshot stays readable if a migration closes the store, and does not keep the next run from opening it.
-        let running = view.shared.kept.read().as_ref().map(|published| published.tables.snapshot());
+        let running = view.shared.published.read().as_ref().map(|published| published.tables.snapshot());
         // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
         let snapshot = match running {
             Some(snapshot) => snapshot,

@@ -29,12 +29,12 @@
 //! (`subscription/switch.rs`).
 //!
 //! `ViewHandle` (`handle.rs`) is a reader's handle to a `SharedView`, which is what the job of a relation shares with
-//! its readers. Its lock `kept` has the `Published` state, or `None` while the relation is not open. That state has the
-//! latest rows (`result`), their `lsn`, and a `window` of recent changes. `is_exact` is false in the middle of a large
-//! step. `named_since()` is the LSN from which this state has had the view's name. `request(lsn)` wakes the relation so
-//! that it advances, and `stop_at(lsn)` asks it not to *skip* that LSN by combining it with later writes. A *failing
-//! row* is an input row for which the view's query raises an error, and `needed` decides whether it concerns this
-//! subscriber.
+//! its readers. Its lock `published` has the `Published` state, or `None` while the relation is not open. That state
+//! has the latest rows (`result`), their `lsn`, and a `window` of recent changes. `is_exact` is false in the middle of
+//! a large step. `named_since()` is the LSN from which this state has had the view's name. `request(lsn)` wakes the
+//! relation so that it advances, and `stop_at(lsn)` asks it not to *skip* that LSN by combining it with later writes. A
+//! *failing row* is an input row for which the view's query raises an error, and `needed` decides whether it concerns
+//! this subscriber.
 
 mod continuation;
 mod router;
@@ -129,7 +129,7 @@ impl ViewHandle {
 
     /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
     pub fn has_changes_after(&self, from: Lsn, steps_max: usize) -> bool {
-        let published = self.shared.kept.read();
+        let published = self.shared.published.read();
         let later = published
             .as_ref()
             .filter(|published| published.window.erased_at <= from)
@@ -144,7 +144,7 @@ impl ViewHandle {
 
         let mut seen = self.shared.lsn.subscribe();
         loop {
-            let readable = self.shared.readable(self.shared.kept.read().as_ref(), lsn).map(drop);
+            let readable = self.shared.readable(self.shared.published.read().as_ref(), lsn).map(drop);
             if !matches!(readable, Err(SnapshotError::NotYet { .. })) || seen.changed().await.is_err() {
                 return readable;
             }
@@ -175,7 +175,7 @@ impl Subscription {
     pub(crate) fn new(view: Arc<SharedView>, from: Lsn) -> Self {
         let lsn = view.lsn.subscribe();
         let copies = view.status.copies();
-        let history = view.kept.read().as_ref().filter(|published| published.is_exact).map(Published::history);
+        let history = view.published.read().as_ref().filter(|published| published.is_exact).map(Published::history);
         let taken = VecDeque::new();
         Self {
             schema: Arc::clone(&view.schema),
@@ -226,7 +226,7 @@ impl Subscription {
 
     /// The end of the step that has skipped `lsn`, or else `lsn` itself.
     pub fn end_of_step(&self, lsn: Lsn) -> Lsn {
-        let published = self.view.kept.read();
+        let published = self.view.published.read();
         let gap = published
             .as_ref()
             .filter(|published| published.is_exact)
@@ -263,7 +263,7 @@ impl Subscription {
 
     /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
     pub fn check_history(&self) -> Result<(), SubscriptionError> {
-        self.view.kept.read().as_ref().map_or(Ok(()), |published| self.check_history_of(published))
+        self.view.published.read().as_ref().map_or(Ok(()), |published| self.check_history_of(published))
     }
 
     async fn next_event(&mut self, goal: Option<Lsn>) -> Result<SubscriptionEvent, SubscriptionError> {
@@ -318,7 +318,7 @@ impl Subscription {
     /// Fetches new changes: first those that the router has selected, and then later ones from the window.
     fn take(&mut self) -> Result<Taken, SubscriptionError> {
         let view = Arc::clone(&self.view);
-        let guard = view.kept.read();
+        let guard = view.published.read();
         if view.is_stopped() {
             return Err(self.view().lost_column().unwrap_or_else(|| view.refusal(self.at).into()));
         }

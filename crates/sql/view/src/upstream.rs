@@ -26,7 +26,7 @@
 //! another history. If only the row `(ann, 10)` has become `(ann, 12)`, case 4 gives `report` one retraction and one
 //! insertion.
 //!
-//! An upstream is read through its `SharedView`. Its lock `kept` has the `Published` state, or `None` while the
+//! An upstream is read through its `SharedView`. Its lock `published` has the `Published` state, or `None` while the
 //! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
 //! `Piece` is one change, or a part of a large one. A `Span` names the relation that is the input of a step, and a
 //! `Feed` is that input. A `Projection` finds the columns that the plan reads in the upstream. An upstream *holds* its
@@ -168,7 +168,7 @@ impl Upstreams {
     /// All rows of each upstream at `lsn`, for operators that were emptied. `None` if one of them cannot be read there.
     pub fn all_rows(&self, spans: &[Span], lsn: Lsn) -> Result<Option<Vec<Feed>>, RunError> {
         let rows = |(upstream, span): (&Upstream, &Span)| -> Result<Option<Feed>, RunError> {
-            let history = upstream.history_at(&span.view, span.view.kept.read().as_ref(), lsn)?;
+            let history = upstream.history_at(&span.view, span.view.published.read().as_ref(), lsn)?;
             Ok(history.and_then(|history| Feed::of_snapshots(history, None, lsn)))
         };
         self.all.iter().zip(spans).map(rows).collect()
@@ -264,7 +264,7 @@ impl Upstream {
             return Ok(None);
         }
 
-        let guard = view.kept.read();
+        let guard = view.published.read();
         let Some(history) = self.history_at(view, guard.as_ref(), to)? else { return Ok(None) };
         if let Some(changes) = guard.as_ref().and_then(|published| self.changes(view, published, from, to)) {
             return Ok(Some(Feed { history, rows: FeedRows::Changes(changes) }));
@@ -293,7 +293,7 @@ impl Upstream {
         let mut known = self.followed.iter().map(|followed| Arc::clone(&followed.view)).chain(predecessor);
 
         let has_history =
-            |view: &Arc<SharedView>| view.kept.read().as_ref().is_some_and(|published| published.history() == id);
+            |view: &Arc<SharedView>| view.published.read().as_ref().is_some_and(|published| published.history() == id);
         let old = known.find(|view| matches!(view.links().role, Role::Replaced { .. }) && has_history(view))?;
         let rows = old.snapshot(Some(lsn)).ok().filter(|_| self.cursor.lsn <= lsn)?;
         Some((rows, Projection::new(&self.input, &old).ok()?))

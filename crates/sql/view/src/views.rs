@@ -261,7 +261,7 @@ impl Views {
 
             // A migration closes the run of a table, and the next run can need time to write the rows again.
             let is_closed = states.iter().any(|(view, _)| view.is_stopping());
-            let is_opening = states.iter().any(|(view, _)| view.is_table() && view.shared.kept.read().is_none());
+            let is_opening = states.iter().any(|(view, _)| view.is_table() && view.shared.published.read().is_none());
             let may_succeed_later = is_closed || dumps.is_err() && is_opening;
             if !may_succeed_later || attempts == DUMP_ATTEMPTS_MAX {
                 return Ok(Box::new(dumps?.into_iter().flatten()));

@@ -156,7 +156,8 @@ impl ViewHandle {
     /// in batches of up to `rows_max`. The first cursor is empty. The caller must check for failing and unfit rows.
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let chunks = view.readable(view.kept.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
+        let chunks =
+            view.readable(view.published.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
         // Chunks can only be read from their beginning, so a scan that continues at a cursor reads the store.
         let set = chunks.cache_files(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
 
@@ -192,7 +193,8 @@ impl Iterator for ColumnRows {
 impl SharedView {
     /// The ascending `columns` of the rows at `at`, from the chunks that exist.
     pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
-        let chunks = self.readable(self.kept.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
+        let chunks =
+            self.readable(self.published.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
         let ranges = self.scan_ranges(at, chunks.cache_files(self).as_ref(), &[], Order::Any)?;
         Ok(ColumnRows { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
     }

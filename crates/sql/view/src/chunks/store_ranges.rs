@@ -60,7 +60,7 @@ impl SharedView {
         ranges: &[KeyBounds],
     ) -> Result<Vec<LaterChanges>, SnapshotError> {
         let mut later = vec![LaterChanges::new(); ranges.len()];
-        for piece in published.window.after(at).map_err(|gone| self.gone(at, gone))? {
+        for piece in published.window.after(at).map_err(|gap| self.history_gap_error(at, gap))? {
             let change = self.load_recent_change(published, piece)?;
             let rows = published.window.encoded(&change, &published.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {

@@ -144,7 +144,7 @@ impl RelationChunks {
 
     /// `None` if the rows cannot be read now.
     fn begin_base(&self, shared: &SharedView, index: usize) -> Option<BaseStart> {
-        let published = shared.kept.read();
+        let published = shared.published.read();
         let published = published
             .as_ref()
             .filter(|published| std::ptr::eq(&*published.chunks, self) && !published.awaits_erasure(&shared.shard))?;
@@ -263,7 +263,7 @@ impl RelationChunks {
     /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
     fn is_open_in(&self, shared: &SharedView) -> bool {
         let is_running = shared.requests.stop() == Stop::Not;
-        is_running && shared.kept.read().as_ref().is_some_and(|published| std::ptr::eq(&*published.chunks, self))
+        is_running && shared.published.read().as_ref().is_some_and(|published| std::ptr::eq(&*published.chunks, self))
     }
 }
 

@@ -17,7 +17,7 @@
 //!
 //! `Handover` (`handover.rs`) has the directory and the `State` of the result. Another thread cancels the computation
 //! by changing that state. `old` and `new` are the `SharedView` of each relation, which is what it shares with its
-//! readers. Its `kept` has the rows and a `window` of recent changes, `request` asks it to advance to an LSN, and
+//! readers. Its `published` has the rows and a `window` of recent changes, `request` asks it to advance to an LSN, and
 //! `named_since` is the LSN from which it had its name. A *step* takes a relation from one LSN to a later one.
 
 mod next_run;
@@ -145,14 +145,14 @@ impl Computation {
     /// Two scans of the new input, at its first readable LSN from the switch on.
     fn new_rows(&self, new: &Arc<SharedView>) -> Result<[Snapshot; 2], SnapshotError> {
         let at = self.handover.subject.at;
-        let guard = new.kept.read();
-        let kept = new.readable(guard.as_ref(), at)?;
-        let lsn = match kept.window.after(at).err() {
+        let guard = new.published.read();
+        let published = new.readable(guard.as_ref(), at)?;
+        let lsn = match published.window.after(at).err() {
             None => at,
             Some(HistoryGap::Before { oldest }) => oldest,
             Some(HistoryGap::Skipped { after, .. }) => after,
         };
-        Ok([new.snapshot_of(kept, lsn)?, new.snapshot_of(kept, lsn)?])
+        Ok([new.snapshot_of(published, lsn)?, new.snapshot_of(published, lsn)?])
     }
 
     fn earlier_changes(&self) -> Result<Option<Arc<HandedChanges>>, RunError> {
@@ -246,9 +246,12 @@ impl<'a> Writer<'a> {
         let position = self.copy_earlier_steps(earlier, last)?;
 
         let later = || -> Result<Vec<Piece>, SnapshotError> {
-            let guard = old.kept.read();
+            let guard = old.published.read();
             let pieces = old.readable(guard.as_ref(), last)?.window.pieces_after(position);
-            Ok(pieces.map_err(|gap| old.gone(position, gap))?.take_while(|piece| piece.lsn <= last).collect())
+            Ok(pieces
+                .map_err(|gap| old.history_gap_error(position, gap))?
+                .take_while(|piece| piece.lsn <= last)
+                .collect())
         };
         for piece in computation.when_readable(old, last, None, later)? {
             self.add(PieceHead::of(&piece), &old.load(&piece)?.batch)?;
@@ -262,7 +265,7 @@ impl<'a> Writer<'a> {
         let mut position = *position;
         if let Some(earlier) = earlier {
             let codec = RowCodec::new(nullable(&old.schema), None).map_err(cannot_encode)?;
-            for piece in earlier.pieces_after(position).map_err(|gap| blocked(old.gone(position, gap)))? {
+            for piece in earlier.pieces_after(position).map_err(|gap| blocked(old.history_gap_error(position, gap)))? {
                 let change = earlier.load(&piece, &codec).expect("a handover has its own pieces")?;
                 self.add(PieceHead::of(&piece), &change.batch)?;
             }

@@ -6,7 +6,7 @@
 //! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
 //! the thread that maintains the relation shares with all readers. Its `hold` is the LSN up to which this view has
 //! stored the changes of its inputs (its *upstreams*), and `holders` has the holds of its own readers.
-//! `kept.window.held` has the held changes, and `lost_up_to` there is the last one that the limit has removed. A
+//! `published.window.held` has the held changes, and `lost_up_to` there is the last one that the limit has removed. A
 //! *changelog* is the topic to which a view writes its changes. An *outbox* has the rows that a sink which appends has
 //! not delivered yet.
 
@@ -46,10 +46,10 @@ impl ViewHandle {
 
     /// What a sink holds of the changes of this relation, or of its outbox. `None` if it does not read them.
     pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
-        if let Some(kept) = self.shared.kept.read().as_ref()
-            && let Some(outbox) = &kept.outbox
+        if let Some(published) = self.shared.published.read().as_ref()
+            && let Some(outbox) = &published.outbox
         {
-            let bytes_max = kept.window.held.bytes_max as u64;
+            let bytes_max = published.window.held.bytes_max as u64;
             return Some(HeldBytes { bytes: outbox.bytes(), bytes_max, is_lost: false });
         }
 
@@ -61,8 +61,8 @@ impl ViewHandle {
 impl SharedView {
     /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
     fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
-        let kept = self.kept.read();
-        let held = &kept.as_ref()?.window.held;
+        let published = self.published.read();
+        let held = &published.as_ref()?.window.held;
         // A reader at LSN 0 is still loading its input.
         let is_lost = read > Lsn(0) && read < held.lost_up_to;
         Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })

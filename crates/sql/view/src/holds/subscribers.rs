@@ -60,7 +60,7 @@ impl SharedView {
     /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
     pub(crate) fn hold_large_step(&self, after: Lsn) {
         let Some(subscribers) = self.holders.0.lock().subscribers.upgrade() else { return };
-        let oldest = self.kept.read().as_ref().map_or(after, |kept| kept.window.oldest());
+        let oldest = self.published.read().as_ref().map_or(after, |published| published.window.oldest());
 
         let now = Instant::now();
         subscribers.large_steps.lock().entry(after).or_insert((oldest, now)).1 = now;

@@ -5,7 +5,7 @@
 //! when it is complete.
 //!
 //! All entries of one index begin with its number, which is called its *prefix*. `IndexKey::signature` identifies an
-//! index by its columns and expressions. `shared.kept` has the rows and the indexes of the relation.
+//! index by its columns and expressions. `shared.published` has the rows and the indexes of the relation.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl IndexBuilder {
         self.index_build.take_if(|(_, key, _)| !is_wanted(key));
         let next = self.index_build.as_mut().map(|(prefix, _, rows)| (prefix.clone(), rows.next()));
 
-        let mut guard = shared.kept.write();
+        let mut guard = shared.published.write();
         let Published { indexes, result, codec, tables, .. } =
             guard.as_mut().expect("the view is open while it is followed");
         match next {

@@ -95,7 +95,7 @@ impl ViewHandle {
 
     /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
     pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
-        let published = self.shared.kept.read();
+        let published = self.shared.published.read();
         let published = self.shared.readable(published.as_ref(), earliest)?;
         self.shared.check_failure(published.lsn)?;
         self.shared.read_range(published, published.lsn, range)

@@ -395,7 +395,7 @@ impl Live<'_> {
     fn needs_new_state(&self, is_partial: bool) -> bool {
         let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.earliest_step_end.lock();
         let has_failing_rows =
-            self.context.shared.kept.read().as_ref().is_some_and(|published| published.failing.count() > 0);
+            self.context.shared.published.read().as_ref().is_some_and(|published| published.failing.count() > 0);
         self.reads_only_stored_rows() && is_retry && (is_partial || has_failing_rows)
     }
 

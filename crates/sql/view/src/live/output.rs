@@ -2,7 +2,7 @@
 //! their indexes, the `window` of recent changes, and the list of rows for which the query fails.
 //!
 //! These parts must always agree with each other, so they are in one value, `Published`, behind the lock
-//! `SharedView::kept`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
+//! `SharedView::published`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
 //! `goal`).
 //!
 //! For example, a write at LSN 105 raises a total from 10 to 12. Under one write lock, `publish_step` replaces that
@@ -118,7 +118,7 @@ impl<'a> LiveOutput<'a> {
             failures.note_unfit_rows(table, Lsn(0), lsn);
         }
         *context.shared.status.failures() = failures;
-        *context.shared.kept.write() = Some(published);
+        *context.shared.published.write() = Some(published);
         Ok(Self {
             context,
             codec,
@@ -466,11 +466,11 @@ impl<'a> LiveOutput<'a> {
     }
 
     fn read(&self) -> MappedRwLockReadGuard<'a, Published> {
-        RwLockReadGuard::map(self.context.shared.kept.read(), |published| published.as_ref().expect(IS_OPEN))
+        RwLockReadGuard::map(self.context.shared.published.read(), |published| published.as_ref().expect(IS_OPEN))
     }
 
     fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
-        RwLockWriteGuard::map(self.context.shared.kept.write(), |published| published.as_mut().expect(IS_OPEN))
+        RwLockWriteGuard::map(self.context.shared.published.write(), |published| published.as_mut().expect(IS_OPEN))
     }
 }
 

@@ -7,8 +7,8 @@
 //!
 //! A `CatalogItem` is one parsed definition. `item.captured()` is set if a source copies the table. After a migration
 //! adds a column, that source must first copy its values, and `values_from` is the LSN at which it has finished.
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view, and `kept` has the state that the relation has
-//! published.
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view, and `published` has the state that the relation
+//! has published.
 
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ impl ViewHandle {
     /// The number of rows that are omitted because their primary key cannot be read, in this table or in the tables that
     /// this view reads.
     pub fn omitted_row_count(&self) -> u64 {
-        let count = |relation: &SharedView| Some(relation.kept.read().as_ref()?.table.as_ref()?.omitted_rows);
+        let count = |relation: &SharedView| Some(relation.published.read().as_ref()?.table.as_ref()?.omitted_rows);
         self.shared.with_all_upstreams().iter().filter_map(|relation| count(relation)).sum()
     }
 }

@@ -75,7 +75,7 @@ impl KeyedView {
 
         let erased = || SnapshotError::TooOld { view: self.view.name(), wanted: lsn, oldest: at };
         let changes = self.handed_changes().ok_or_else(erased)?;
-        let pieces = changes.pieces_after(lsn).map_err(|gap| self.view.shared.gone(lsn, gap))?;
+        let pieces = changes.pieces_after(lsn).map_err(|gap| self.view.shared.history_gap_error(lsn, gap))?;
         Ok((pieces, changes.summary.end))
     }
 

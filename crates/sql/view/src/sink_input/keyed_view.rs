@@ -29,12 +29,12 @@
 //! - A row is *unfit* if a value does not fit its column. The sink sets such rows aside (*parks* them).
 //! - The *value for older rows* is what a new column has in the rows that existed before it, usually its default.
 //!
-//! `self.view.shared` is what the job of the relation shares with its readers. Its lock `kept` has the `Published`
+//! `self.view.shared` is what the job of the relation shares with its readers. Its lock `published` has the `Published`
 //! state, or `None` while the relation is not open. That state has the latest rows (`result`), their `lsn`, and a
 //! `window` of recent changes. `window.pieces_after(lsn)` fails if that LSN is too old or was *skipped*, which means
 //! that one step has combined it with later writes. `named_since()` is the LSN from which this state has had the view's
-//! name. `refusal`, `gone` and `unreadable` only build errors: the relation is not readable now, it no longer has an
-//! LSN, or a read has failed.
+//! name. `refusal`, `history_gap_error` and `unreadable` only build errors: the relation is not readable now, it no
+//! longer has an LSN, or a read has failed.
 //!
 //! `RowKeys` has the columns of the sink's key. With `counts_rows()`, equal rows are counted instead of being one row.
 //! A *failing row* is an input row for which the query of a view raises an error. `check_failure` and `unfit_keys` are
@@ -190,25 +190,27 @@ impl KeyedView {
     /// wake the table, so that a sink pays little for its idle tables.
     pub fn is_unchanged_after(&self, lsn: Lsn) -> bool {
         let shared = &self.view.shared;
-        let guard = shared.kept.read();
-        let Ok(kept) = self.readable(guard.as_ref(), lsn) else { return false };
+        let guard = shared.published.read();
+        let Ok(published) = self.readable(guard.as_ref(), lsn) else { return false };
 
         let has_no_records =
-            kept.table.as_ref().is_some_and(|table| !shared.shard.may_have_changed(table.identity.topic, lsn));
-        let has_same_state = self.opening.as_ref().is_some_and(|codec| Arc::ptr_eq(codec, &kept.codec));
-        has_no_records && has_same_state && self.changes_after(kept, lsn).is_ok_and(|mut later| later.next().is_none())
+            published.table.as_ref().is_some_and(|table| !shared.shard.may_have_changed(table.identity.topic, lsn));
+        let has_same_state = self.opening.as_ref().is_some_and(|codec| Arc::ptr_eq(codec, &published.codec));
+        has_no_records
+            && has_same_state
+            && self.changes_after(published, lsn).is_ok_and(|mut later| later.next().is_none())
     }
 
     /// Whether the relation has passed `lsn` within one step, so that it cannot be read there.
     pub fn has_skipped(&self, lsn: Lsn) -> Result<bool, SnapshotError> {
-        let guard = self.view.shared.kept.read();
+        let guard = self.view.shared.published.read();
         Ok(self.readable(guard.as_ref(), lsn)?.window.pieces_after(lsn).is_err())
     }
 
     /// The first LSN from `lsn_min` on after which all changes are available.
     pub fn earliest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
         let lsn_min = lsn_min.max(self.view.shared.named_since());
-        let guard = self.view.shared.kept.read();
+        let guard = self.view.shared.published.read();
         Ok(match self.readable(guard.as_ref(), lsn_min)?.window.pieces_after(lsn_min).err() {
             None => lsn_min,
             Some(HistoryGap::Before { oldest }) => oldest,
@@ -237,16 +239,16 @@ impl KeyedView {
 
     /// Identifies the ids and types of a table's columns, and how they are read. 0 for a view.
     pub fn columns_version(&self) -> u64 {
-        let kept = self.view.shared.kept.read();
-        kept.as_ref().and_then(|kept| kept.table.as_ref()).map_or(0, |table| table.decoding)
+        let published = self.view.shared.published.read();
+        published.as_ref().and_then(|published| published.table.as_ref()).map_or(0, |table| table.decoding)
     }
 
     /// Whether the rows that a sink has read at `lsn`, with the columns `version`, are still those of that LSN if each
     /// added column gets its value for older rows.
     pub fn has_same_rows_as(&self, version: u64, lsn: Lsn) -> bool {
-        let guard = self.view.shared.kept.read();
-        let Ok(kept) = self.readable(guard.as_ref(), lsn) else { return false };
-        let mut earlier = kept.table.iter().flat_map(|table| &table.identity.earlier_decodings);
+        let guard = self.view.shared.published.read();
+        let Ok(published) = self.readable(guard.as_ref(), lsn) else { return false };
+        let mut earlier = published.table.iter().flat_map(|table| &table.identity.earlier_decodings);
         let Some(&(_, checked_at)) = earlier.find(|(decoding, _)| *decoding == version) else { return false };
 
         if lsn <= checked_at {
@@ -255,7 +257,7 @@ impl KeyedView {
 
         // The migration has checked only the rows up to `checked_at`, and the sink had read further, which is usual
         // after a crash. So the changes in between are checked here.
-        let Ok(later) = kept.window.pieces_after(checked_at) else { return false };
+        let Ok(later) = published.window.pieces_after(checked_at) else { return false };
         let unchecked = Vec::from_iter(later.take_while(|piece| piece.lsn <= lsn));
         drop(guard);
         unchecked.iter().all(|piece| self.has_only_older_values(piece, checked_at))
@@ -284,14 +286,15 @@ impl KeyedView {
     /// For a table, a hash of its creation and its last erasure. A view needs none, because an erasure replaces it.
     fn table_version(&self) -> Option<u64> {
         let shared = &self.view.shared;
-        let erased = shared.kept.read().as_ref()?.table.as_ref()?.identity.erased;
+        let erased = shared.published.read().as_ref()?.table.as_ref()?.identity.erased;
         Some(xxh3_64(format!("{} {erased}", shared.links().origin).as_bytes()))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.
     pub fn latest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
         let shared = &self.view.shared;
-        self.readable(shared.kept.read().as_ref(), lsn_min.max(shared.named_since())).map(|kept| kept.lsn)
+        self.readable(shared.published.read().as_ref(), lsn_min.max(shared.named_since()))
+            .map(|published| published.lsn)
     }
 
     /// Prepares for a new load. The changes that are read afterwards must continue the present state of the relation.
@@ -309,10 +312,10 @@ impl KeyedView {
         let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
             let oldest = shared
-                .kept
+                .published
                 .read()
                 .as_ref()
-                .map_or(latest, |kept| kept.window.first_after_erasure(kept.window.oldest()));
+                .map_or(latest, |published| published.window.first_after_erasure(published.window.oldest()));
             if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max)
                 && self.check_failure(snapshot.lsn).is_ok()
             {
@@ -336,12 +339,12 @@ impl KeyedView {
         [sent_before, sent]: [Lsn; 2],
     ) -> Result<Vec<ChangedKeys>, SnapshotError> {
         let shared = &self.view.shared;
-        let guard = shared.kept.read();
-        let kept = self.readable(guard.as_ref(), lsn)?;
+        let guard = shared.published.read();
+        let published = self.readable(guard.as_ref(), lsn)?;
         // If the view has failing rows at `lsn`, a changelog waits for a later step without them.
-        let lsn = if self.is_changelog() { kept.lsn } else { lsn };
-        let changes = Vec::from_iter(self.changes_after(kept, after)?.take_while(|piece| piece.lsn <= lsn));
-        self.opening = Some(Arc::clone(&kept.codec));
+        let lsn = if self.is_changelog() { published.lsn } else { lsn };
+        let changes = Vec::from_iter(self.changes_after(published, after)?.take_while(|piece| piece.lsn <= lsn));
+        self.opening = Some(Arc::clone(&published.codec));
 
         // A changelog still gets the steps from before a failure.
         let first = changes.first().filter(|_| self.is_changelog()).map_or(lsn, |first| first.lsn);
@@ -350,7 +353,7 @@ impl KeyedView {
 
         let skips_sent = |step: &Piece| step.after < sent_before || step.after < sent && sent < step.lsn;
         if let Some(step) = changes.iter().find(|step| step.skips_lsns && skips_sent(step)) {
-            return Err(shared.gone(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
+            return Err(shared.history_gap_error(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
         }
 
         let ends = self.ends_of_steps(&changes, lsn);
@@ -468,18 +471,19 @@ impl KeyedView {
         let shared = &self.view.shared;
         let storage_keys = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
 
-        let guard = shared.kept.read();
-        let kept = self.readable(guard.as_ref(), at)?;
-        let mut found = Found { later: self.changes_after(kept, at)?.collect(), ..Found::default() };
+        let guard = shared.published.read();
+        let published = self.readable(guard.as_ref(), at)?;
+        let mut found = Found { later: self.changes_after(published, at)?.collect(), ..Found::default() };
         let mut bytes = 0;
         while found.counts.len() < keys.num_rows() && bytes < LOOKUP_BYTES {
             let storage_key = storage_keys.storage_key(found.counts.len());
             let rows = if self.uses_index {
-                kept.indexes
-                    .rows(&kept.result, self.keys.columns(), &storage_key)
+                published
+                    .indexes
+                    .rows(&published.result, self.keys.columns(), &storage_key)
                     .map_err(|error| shared.unreadable(error))?
             } else {
-                Some(kept.result.get(&storage_key).map_err(|error| shared.unreadable(error))?.to_vec())
+                Some(published.result.get(&storage_key).map_err(|error| shared.unreadable(error))?.to_vec())
             };
 
             found.counts.push(if rows.is_some() { 0 } else { KeyRows::TOO_MANY });
@@ -538,24 +542,29 @@ impl KeyedView {
         self.rows_of_piece(piece).map_err(|error| ArrowError::ExternalError(Box::new(error)))
     }
 
-    fn readable<'k>(&self, kept: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
+    fn readable<'k>(&self, published: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
         let shared = &self.view.shared;
         if let Role::Replaced { at, .. } = shared.links().role {
             return Err(shared.replaced(at));
         }
         // An erasure removes rows from the retained changes too. A load before its LSN could not continue with the
         // later changes, so the relation counts as not readable until it has passed that LSN.
-        let kept = kept.filter(|kept| kept.window.erased_at <= kept.lsn);
-        shared.readable(kept.filter(|kept| !self.uses_index || kept.indexes.is_complete(self.keys.columns())), at)
+        let published = published.filter(|published| published.window.erased_at <= published.lsn);
+        shared.readable(
+            published.filter(|published| !self.uses_index || published.indexes.is_complete(self.keys.columns())),
+            at,
+        )
     }
 
-    fn changes_after(&self, kept: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
+    fn changes_after(&self, published: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
         let shared = &self.view.shared;
         let (earlier, lsn) = self.earlier_changes(lsn)?;
         if lsn < shared.named_since() || shared.status.copies() != self.copies {
-            return Err(shared.gone(lsn, HistoryGap::Before { oldest: kept.lsn }));
+            return Err(shared.history_gap_error(lsn, HistoryGap::Before { oldest: published.lsn }));
         }
-        Ok(earlier.into_iter().chain(kept.window.pieces_after(lsn).map_err(|gap| shared.gone(lsn, gap))?))
+        Ok(earlier
+            .into_iter()
+            .chain(published.window.pieces_after(lsn).map_err(|gap| shared.history_gap_error(lsn, gap))?))
     }
 }
 
@@ -594,11 +603,11 @@ impl LaterKeys {
 impl ViewHandle {
     /// The time of the first change after `lsn`, or `Some(None)` if there is none. `None` if that is no longer known.
     pub fn first_change_after(&self, lsn: Lsn) -> Option<Option<TimestampMs>> {
-        let kept = self.shared.kept.read();
-        if let Some(outbox) = &kept.as_ref()?.outbox {
+        let published = self.shared.published.read();
+        if let Some(outbox) = &published.as_ref()?.outbox {
             return Some(outbox.first_time_after(lsn));
         }
-        let mut pieces = kept.as_ref().filter(|kept| kept.is_exact)?.window.pieces_after(lsn).ok()?;
+        let mut pieces = published.as_ref().filter(|published| published.is_exact)?.window.pieces_after(lsn).ok()?;
         Some(pieces.find(|piece| !piece.is_empty).map(|piece| piece.time))
     }
 }

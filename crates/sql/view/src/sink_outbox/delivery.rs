@@ -6,7 +6,7 @@
 //! switch waits until that is so.
 //!
 //! `SharedView` (`shared.rs`) is what the job of one table or view shares with its readers. Here it is that of the
-//! sink's view. Its lock `kept` has the published state, with the outbox and the `lsn` that it has reached, and
+//! sink's view. Its lock `published` has the published state, with the outbox and the `lsn` that it has reached, and
 //! `refusal` builds the error for a view that is not readable. `SinkMarks` is the sink's progress as the log stores it:
 //! `delivered` is the last mark whose rows are done, and `is_sending` means that the target can have a part of the next
 //! batch. The member that holds the sink's *lease* is the one that runs it.
@@ -61,9 +61,9 @@ impl SharedView {
         }
 
         // A view is at LSN 0 until its first step has ended.
-        let guard = self.kept.read();
-        let kept = guard.as_ref().filter(|kept| kept.lsn >= lsn.max(Lsn(1)) && !self.is_stopped());
-        let outbox = kept.and_then(|kept| kept.outbox.as_ref()).ok_or_else(|| self.refusal(lsn))?;
+        let guard = self.published.read();
+        let published = guard.as_ref().filter(|published| published.lsn >= lsn.max(Lsn(1)) && !self.is_stopped());
+        let outbox = published.and_then(|published| published.outbox.as_ref()).ok_or_else(|| self.refusal(lsn))?;
         Ok(read(outbox))
     }
 }

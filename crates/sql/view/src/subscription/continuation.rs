@@ -62,14 +62,15 @@ impl Subscription {
     /// the subscriber reads. Has no effect for a view.
     pub fn continuing(mut self, columns: Vec<usize>, has_effect: ChangeFilter) -> Self {
         // A subscription may begin only within the window, even if the table happens to hold older changes on disk.
-        let is_retained = self.view.kept.read().as_ref().is_none_or(|published| published.window.oldest() <= self.at);
+        let is_retained =
+            self.view.published.read().as_ref().is_none_or(|published| published.window.oldest() <= self.at);
         if !self.view.is_table || !is_retained {
             return self;
         }
 
         let subscribers = self.view.subscribers();
         let column_history =
-            self.view.kept.read().as_ref().map(|published| published.history_of(columns.iter().copied()));
+            self.view.published.read().as_ref().map(|published| published.history_of(columns.iter().copied()));
         let positions = columns.into_iter().map(|column| (column, column)).collect();
         let continuation =
             Continuation { subscribers, has_effect, step: None, positions, column_history, has_moved: false };

@@ -123,7 +123,7 @@ impl TableHandle {
     /// the caller must wait with [`Self::reach`]. Blocks.
     pub fn find(&self, keys: &[Bytes]) -> Result<Option<FoundKeys>, SnapshotError> {
         let shared = &self.rows.shared;
-        let published = shared.kept.read();
+        let published = shared.published.read();
         let published =
             published.as_ref().filter(|published| !shared.is_stopped() && !published.awaits_erasure(&shared.shard));
         let Some(table) =

@@ -7,11 +7,11 @@
 //! LSN 100, and the second begins there and has no end.
 //!
 //! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `SharedView`, which
-//! the table's job shares with its readers. Its lock `kept` has the `Published` state, or `None` while the relation is
-//! not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A `Piece` is one
-//! of those changes, whose rows can be on disk. `rows.needed` makes the read fail if a value that the query needs has
-//! not fitted its column in any of the versions. `has_same_rows` is false if the caller's transaction has altered the
-//! table.
+//! the table's job shares with its readers. Its lock `published` has the `Published` state, or `None` while the
+//! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
+//! `Piece` is one of those changes, whose rows can be on disk. `rows.needed` makes the read fail if a value that the
+//! query needs has not fitted its column in any of the versions. `has_same_rows` is false if the caller's transaction
+//! has altered the table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -106,20 +106,20 @@ impl TableHandle {
 
     /// When and why changes were removed before the age in `retain`. `None` if none were.
     pub fn shortened(&self) -> Option<Shortened> {
-        self.rows.shared.kept.read().as_ref()?.window.shortened
+        self.rows.shared.published.read().as_ref()?.window.shortened
     }
 
     /// Whether the retained changes give the rows at `lsn`. The table must have reached it.
     pub fn retains(&self, lsn: Lsn) -> bool {
         let shared = &self.rows.shared;
-        let published = shared.kept.read();
+        let published = shared.published.read();
         self.has_same_rows
             && shared.readable(published.as_ref(), lsn).is_ok_and(|published| published.window.after(lsn).is_ok())
     }
 
     /// The LSN of the last retained change up to `time`, or 0. `None` if the next step can have such changes too.
     pub fn last_change_until(&self, time: TimestampMs) -> Option<Lsn> {
-        let published = self.rows.shared.kept.read();
+        let published = self.rows.shared.published.read();
         let window = &published.as_ref()?.window;
 
         let mut last = Lsn(0);
@@ -136,7 +136,7 @@ impl TableHandle {
 impl SharedView {
     /// The rows of a piece from [`Self::retained_up_to`], which has returned `codec`.
     fn retained_in(&self, codec: &Arc<RowCodec>, piece: &Piece, at: Lsn) -> Result<Option<Arc<Change>>, SnapshotError> {
-        let published = self.kept.read();
+        let published = self.published.read();
         let published = published
             .as_ref()
             .filter(|published| Arc::ptr_eq(&published.codec, codec))
@@ -145,9 +145,10 @@ impl SharedView {
     }
 
     fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Piece>), SnapshotError> {
-        let published = self.kept.read();
+        let published = self.published.read();
         let published = self.readable(published.as_ref(), at)?;
-        let changes = published.window.after(published.window.oldest()).map_err(|gap| self.gone(at, gap))?;
+        let changes =
+            published.window.after(published.window.oldest()).map_err(|gap| self.history_gap_error(at, gap))?;
         let changes = changes.take_while(|change| change.lsn <= at).cloned().collect();
         Ok((Arc::clone(&published.codec), changes))
     }

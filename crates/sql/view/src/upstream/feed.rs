@@ -88,7 +88,7 @@ impl Feed {
         match self.rows {
             FeedRows::Changes(_) => 0,
             FeedRows::Snapshots { .. } => {
-                self.history.view.kept.read().as_ref().map_or(0, |published| published.result.count())
+                self.history.view.published.read().as_ref().map_or(0, |published| published.result.count())
             }
         }
     }

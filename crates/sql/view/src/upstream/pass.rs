@@ -70,7 +70,7 @@ impl Upstreams {
     pub fn changes(&self, spans: &[Span], from: Lsn, last: Lsn) -> Option<Vec<Piece>> {
         let mut changes = Vec::new();
         for (upstream, Span { view, .. }) in self.all.iter().zip(spans) {
-            changes.extend(upstream.changes(view, view.kept.read().as_ref()?, from, last)?);
+            changes.extend(upstream.changes(view, view.published.read().as_ref()?, from, last)?);
         }
         Some(changes)
     }
@@ -78,7 +78,7 @@ impl Upstreams {
     /// Whether a step from `from` can end at `lsn`, now or when all have reached that LSN.
     pub fn can_stop_at(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         self.all.iter().zip(spans).all(|(upstream, Span { view, first, .. })| {
-            let guard = view.kept.read();
+            let guard = view.published.read();
             let is_readable =
                 guard.as_ref().filter(|published| published.is_exact && published.lsn >= lsn).is_none_or(|published| {
                     let has_changes = published.window.pieces_after(lsn).is_ok()
@@ -92,7 +92,7 @@ impl Upstreams {
     pub fn are_unchanged(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         let is_known = |span: &Span| {
             span.view
-                .kept
+                .published
                 .read()
                 .as_ref()
                 .is_some_and(|published| lsn <= published.lsn && published.window.pieces_after(lsn).is_ok())
@@ -120,7 +120,7 @@ pub(crate) fn next_readable(spans: &[Span], mut lsn: Lsn) -> Lsn {
 /// The LSNs before and after a step in which an input has skipped `lsn`.
 fn skipping_step(spans: &[Span], lsn: Lsn) -> Option<(Lsn, Lsn)> {
     spans.iter().find_map(|span| {
-        let published = span.view.kept.read();
+        let published = span.view.published.read();
         match published.as_ref().filter(|published| published.is_exact)?.window.pieces_after(lsn).err()? {
             HistoryGap::Skipped { before, after } => Some((before, after)),
             _ => None,

@@ -65,7 +65,7 @@ impl Inner {
             is_table: view.is_table,
             table: table.cloned().map(Box::new),
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
-            kept: parking_lot::RwLock::new(None),
+            published: parking_lot::RwLock::new(None),
             frozen: Default::default(),
             lsn: interest.reached.clone(),
             status: RunStatus::new(RejectedRecords::new(self.options.rejected_max)),
@@ -131,7 +131,7 @@ impl Inner {
 
         self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
             job.into_iter().for_each(Job::join);
-            *shared.kept.write() = None;
+            *shared.published.write() = None;
             remove_state(&dir);
         })
     }

@@ -16,8 +16,8 @@
 //! The *placement* says which members should keep each relation, and an `Assignment` has those of one relation. `Views`
 //! (`views.rs`) has all relations of this member. Its lock `following` keeps the definitions from being followed
 //! meanwhile, and `follow_moves` applies a new placement and removes the `released` states. A relation's
-//! `shared.report()` is what this member tells the others about it, where `is_live` means readable. `shared.kept` has
-//! its published rows, with a `window` of recent changes.
+//! `shared.report()` is what this member tells the others about it, where `is_live` means readable. `shared.published`
+//! has its published rows, with a `window` of recent changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -209,7 +209,12 @@ impl LocalRelation {
             return false;
         };
         waited < SINKS_WAIT_MAX
-            && self.shared.kept.read().as_ref().is_none_or(|published| published.window.pieces_after(held).is_err())
+            && self
+                .shared
+                .published
+                .read()
+                .as_ref()
+                .is_none_or(|published| published.window.pieces_after(held).is_err())
     }
 
     /// Whether readers lose nothing if this member removes its state.

@@ -14,7 +14,7 @@
 //! is not sent. If an old value does not fit its new type exactly, the computation fails.
 //!
 //! This file extends `Computation` and `Writer` (`compute.rs`). `old` is what the old run shares with its readers, and
-//! its `kept` has the rows and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN.
+//! its `published` has the rows and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN.
 //! `earlier` is a handover that the sink has not passed either. A *piece* is one stored change.
 
 use std::sync::Arc;
@@ -60,8 +60,11 @@ impl Computation {
         let earlier = self.earlier_changes()?;
         let mut writer = Writer::new(self, &self.old.schema, earlier.as_deref())?;
         let position = writer.copy_earlier_steps(earlier.as_deref(), last)?;
-        let pieces = self.read_old(last, deadline, |kept| {
-            let later = kept.window.pieces_after(position).map_err(|gap| blocked(self.old.gone(position, gap)))?;
+        let pieces = self.read_old(last, deadline, |published| {
+            let later = published
+                .window
+                .pieces_after(position)
+                .map_err(|gap| blocked(self.old.history_gap_error(position, gap)))?;
             Ok(Vec::from_iter(later.take_while(|piece| piece.lsn <= last)))
         })?;
         for piece in pieces {
@@ -105,9 +108,9 @@ impl Computation {
         read: impl FnOnce(&Published) -> Result<T, RunError>,
     ) -> Result<T, RunError> {
         loop {
-            let guard = self.old.kept.read();
-            if let Some(kept) = guard.as_ref().filter(|kept| kept.is_exact && lsn_min <= kept.lsn) {
-                return read(kept);
+            let guard = self.old.published.read();
+            if let Some(published) = guard.as_ref().filter(|published| published.is_exact && lsn_min <= published.lsn) {
+                return read(published);
             }
             let is_open = guard.is_some();
             drop(guard);

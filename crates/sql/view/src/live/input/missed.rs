@@ -72,7 +72,7 @@ impl LiveInput<'_> {
                 if phase.was_exact() && self.position.lsn < self.opened_at {
                     self.context
                         .shared
-                        .kept
+                        .published
                         .write()
                         .iter_mut()
                         .for_each(|published| published.view_history = new_history());
@@ -314,7 +314,9 @@ impl LiveInput<'_> {
             unfit_columns: Vec::new(),
             value: None,
         };
-        if let Some(table) = self.context.shared.kept.write().as_mut().and_then(|published| published.table.as_mut()) {
+        if let Some(table) =
+            self.context.shared.published.write().as_mut().and_then(|published| published.table.as_mut())
+        {
             table.note_lost(&lost);
         }
         self.context.reject(|| name, &[lost]);

@@ -163,7 +163,7 @@ impl Survey {
         // The state that is arriving from another member can be older than the erasure.
         let is_copying = matches!(shared.status.state(), ViewState::Copying { .. });
         let identity =
-            shared.kept.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.clone()));
+            shared.published.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.clone()));
         let judge = |reached: Option<Lsn>| {
             // A closed table does not show what it has applied. If it has stored data, it is assumed to have applied
             // nothing, and otherwise it is clean.

@@ -135,7 +135,7 @@ impl StoredMatches {
 pub(super) fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
     let began = Instant::now();
     while !table.is_stopped() {
-        let published = table.kept.read();
+        let published = table.published.read();
         let current = published.as_ref().filter(|published| !published.awaits_erasure(&table.shard));
         if let Some(stored) = current.and_then(|published| published.table.as_ref()) {
             return Ok(Some(Arc::clone(&stored.records)));
