@@ -7,12 +7,10 @@
 //! `Shape` is the summary that other views and sinks need: the columns, the key, and hashes that say whether two plans
 //! can use the same stored state.
 //!
-//! The *finality* of a result says which of its rows can no longer change, such as those of closed time windows.
-//!
-//! Other terms:
-//! - A *source* is an input of the dataflow here, and not a connector.
-//! - The *binding* of a view is stored with its statement, and records what its names meant when its state was created.
-//! - An event is *hidden* when its stream is deleted or truncated. A view normally retracts it then.
+//! For example, `SELECT shop, sum(amount) FROM orders GROUP BY shop` reads the stored rows of `orders` if that table
+//! has a key, so the table is in `views`. Otherwise it reads the records of the topic, and the table is in `inputs`.
+//! Either way, it is one *source* of the dataflow, which here means an input and not a connector. The shape has two
+//! columns, and the key `shop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -72,8 +70,8 @@ pub(crate) struct Compiled {
     /// Whether it reads tables with a key from their stored rows, instead of their topics. See
     /// [`Binding::reads_stored_tables`].
     pub reads_stored_tables: bool,
-    /// For each event topic, the position as of which hidden events are omitted from the start. See
-    /// [`Binding::hiding_cuts`].
+    /// An event is *hidden* when its stream is deleted or truncated. This has, for each event topic, the position as of
+    /// which hidden events are omitted from the start. See [`Binding::hiding_cuts`].
     pub hiding_cuts: HidingCuts,
     /// See [`Binding::keeps_events`].
     /// It is set for the view of a sink that appends, which must keep the events that become hidden later.
@@ -103,7 +101,8 @@ pub(crate) struct Shape {
     /// The part of the fingerprint that describes the computation, and depends neither on how it is written nor on
     /// the chosen order of joins.
     lineage: u128,
-    /// Which rows of the result its readers may treat as final.
+    /// Which rows of the result can no longer change, such as those of closed time windows. Its readers may rely on
+    /// that.
     pub finality: Finality,
     change_cause: Option<String>,
     /// The relations that the view reads, also through other views.
@@ -121,6 +120,7 @@ impl Shape {
         self.lineage == other.lineage && self.schema == other.schema && self.key == other.key
     }
 
+    /// Whether a state that was stored with one plan is valid for the other.
     pub fn has_same_state(&self, other: &Self) -> bool {
         self.has_same_rows(other) && self.fingerprint == other.fingerprint
     }
@@ -331,7 +331,8 @@ impl Compiled {
         self.context.check_constants(&self.plan)
     }
 
-    /// Identifies the sources by their current names, in the order of their ids.
+    /// Identifies the sources by their current names, in the order of their ids. `binding` maps the names in the query
+    /// to these, because an input can have been renamed since the view was created.
     pub fn source_names(&self, binding: &Binding) -> Vec<String> {
         let current = |name: &String| binding.inputs.get(name).map_or(name, |input| &input.name).clone();
         let relations = self.inputs.iter().map(|input| {
@@ -446,6 +447,7 @@ pub(crate) fn finality_of(relation: &Relation, keeps_events: bool) -> Finality {
     }
 }
 
+/// Which rows of the optimized `plan` can no longer change, given the same for each of its inputs.
 fn optimized_finality(plan: &LogicalPlan, views: &[ViewInput], keeps_events: bool) -> Finality {
     let of_table = |scan: &TableScan| match views.iter().find(|view| view.is_read_by(scan)) {
         Some(view) => Some(view.finality.clone()),

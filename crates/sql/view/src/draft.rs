@@ -352,6 +352,7 @@ impl Draft {
         self.planner().uses_of(&view.view()?.select)
     }
 
+    /// Adds a change that gives `old` this text and these dependencies, unless it already has them.
     fn store(&mut self, old: &CatalogItem, text: String, uses: Vec<String>) -> Result<(), DraftError> {
         if text != old.current_text() || uses != old.uses {
             self.apply(DefinitionChange::Alter(AlterDefinition {

@@ -8,10 +8,9 @@
 //! the log, so every member keeps them, and the sink can move to another member. For example, with a view at LSN 120
 //! and a sink at LSN 90, the relation keeps the changes after LSN 90.
 //!
-//! This file extends `SharedView` (`shared.rs`), which is what a running relation shares with its readers. Its
-//! `links()` name the sinks that read it, and `current_links()` is `None` until they reflect the latest definitions.
-//! `published.window` has the recent changes, and `window.held` the older ones that only holds keep. A `Piece`
-//! describes one change or a part of it. A *changelog* is the topic to which a view writes its changes.
+//! The methods of `SharedView` here belong to the relation that is read. Its job calls `trim_changes` regularly, which
+//! sets the earliest hold in the `window`, the list of its recent changes. A change that leaves the window is kept in
+//! `window.held` if it is after that hold. Readers list the changes as `Piece` values, and get their rows with `load`.
 
 mod size;
 pub(crate) mod subscribers;
@@ -43,7 +42,7 @@ struct Readers {
     /// The position of each sink, by its name. A sink that is missing here holds all changes.
     sinks: BTreeMap<String, Lsn>,
     subscribers: Weak<Subscribers>,
-    /// Set while this member writes the changelog of the relation.
+    /// Set while this member writes the changes of the relation to a topic, its *changelog*.
     changelog: Weak<Mutex<ChangelogProgress>>,
 }
 
@@ -87,9 +86,9 @@ impl Holders {
 }
 
 impl SharedView {
-    /// The LSN up to which all readers have stored the changes. `None` if there are no readers.
+    /// The earliest hold: the LSN up to which all readers have stored the changes. `None` if there are no readers.
     pub fn held_after(&self) -> Option<Lsn> {
-        // A new definition can have added a reader.
+        // The links, which list the sinks, do not reflect the latest definitions yet. Those can have added a reader.
         let Some(links) = self.current_links() else { return Some(Lsn(0)) };
 
         let changelog = self.changelog_hold();

@@ -4,7 +4,7 @@
 //!
 //! After a crash, a relation continues from its last checkpoint, and reads the later records again. If retention had
 //! removed them, their effect would be lost permanently. The checkpoint of one member is not enough, because that
-//! member can lose its disk, and a restore begins with the checkpoints in the bucket.
+//! member can lose its disk, and a restore begins with the checkpoints of a backup (*restore point*) in the bucket.
 //!
 //! # How it works
 //!
@@ -27,15 +27,9 @@
 //!
 //! Invariant: a report that is missing, or that is older than a reader of the topic, counts as offset 0.
 //!
-//! A relation is *placed* if its option `members` restricts it to the members with a label. It is *absent* on a member
+//! The option `members` can restrict a relation to some members, which makes it *placed*. It is *absent* on a member
 //! that does not keep it, or is still building it. If a topic can lose records, the voters must build such a relation
 //! too, and retention keeps the whole topic until a majority of them has done so.
-//!
-//! This file also extends `Views`, which has all relations of this member, and `SharedView`, which is one running
-//! relation. A *checkpoint* is the state that a relation has stored on disk, and `status.details().stored_offsets` is
-//! its position. A relation is *stalled* if an error has stopped it. Its `Presence` says whether this member keeps it,
-//! is still getting it (`Arriving`), is giving it up (`Leaving`, `HandedOver`), or has no state of it (`Elsewhere`). A
-//! *restore point* is a backup in the bucket.
 
 #[cfg(test)]
 mod tests;
@@ -129,6 +123,7 @@ pub struct HeldOffsets {
 
 /// The offsets of a member, and those of its last restore point.
 type Report = (Option<Arc<StoredOffsets>>, Option<Arc<StoredOffsets>>);
+/// Selects the offsets of one kind of readers from a report: `of_tables` or `of_all`.
 type Readers = fn(&StoredOffsets) -> &BTreeMap<TopicId, StoredTopic>;
 
 impl RetentionHolds {
@@ -252,7 +247,8 @@ fn held_for(
             let mut offsets = Vec::from_iter(members.iter().map(|stored| offset_in(stored)));
             offsets.sort_unstable();
 
-            // A stalled member has not stored the record, so it must not complete a majority while most others run.
+            // A stalled member reports `NOT_HELD`, which sorts last. But it has not stored the record, so it must not
+            // complete a majority while most others run.
             let running = offsets.partition_point(|offset| *offset < NOT_HELD);
             if 2 * running > offsets.len() {
                 offsets.truncate(running);
@@ -286,6 +282,7 @@ fn awaited_topics<'c>(
     own.of_all.keys().filter_map(|id| catalog.topic_by_id(*id)).map(|topic| &**topic).filter(is_awaited).collect()
 }
 
+/// The LSN of the last change to the definition of any table or materialized view.
 fn last_change(definitions: &Definitions) -> Lsn {
     let kinds = [DefinitionKind::Table, DefinitionKind::MaterializedView];
     let relations = definitions.all().filter(|definition| kinds.contains(&definition.kind));
@@ -325,6 +322,7 @@ impl StoredOffsets {
 }
 
 impl StoredTopic {
+    /// Adds a reader that was `created` at that LSN, and lowers each offset to the first one that it would read again.
     fn add(&mut self, topic: &Topic, created: Lsn, offset_of: impl Fn(PartitionId) -> Offset) {
         self.since = self.since.max(created);
         self.offsets.resize(topic.partition_ids().count(), NOT_HELD);
@@ -340,7 +338,8 @@ impl StoredTopic {
 }
 
 impl Views {
-    /// What the checkpoints of this member contain. It does not wait for planning.
+    /// Computes the report of this member from the last checkpoint of each table and view. It does not wait for
+    /// planning.
     pub fn stored_offsets(&self) -> StoredOffsets {
         let definitions = self.definitions();
         let catalog = self.shard().catalog();
@@ -444,7 +443,8 @@ fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn,
 }
 
 impl SharedView {
-    /// Whether its placement is the reason why retention cannot rely on this member's checkpoint.
+    /// Whether retention cannot rely on the checkpoint of this member, because the relation is still being built or
+    /// copied here, is moving to other members, or is only on those.
     fn is_absent(&self) -> bool {
         match self.presence() {
             Presence::Kept => false,

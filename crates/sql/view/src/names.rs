@@ -5,15 +5,12 @@
 //! statements and columns that its inputs had when its state was created, which are stored in its `Binding`. A later
 //! rename or a new column therefore cannot change its plan.
 //!
+//! For example, a view was created over the table `orders`, which is later renamed to `sales` and gets a new column.
+//! When the view is planned after a restart, the planner asks `DefinedNames` for `orders`, through the trait `Names`.
+//! It gets the table from the binding, with the old name and without the new column. `present_table` leads from there
+//! to `sales`. Each answer is recorded in `Asked`, from which `bound_inputs` makes the binding of a new view.
+//!
 //! The tables that this returns can only be planned with. The running view feeds their rows to its operators itself.
-//!
-//! A *captured* table is one that a source copies from another database, so its columns can change without a statement.
-//! The *shape* of a view has its columns and key. Its *finality* says which of its rows can no longer change.
-//!
-//! `Names` is the trait through which the planner looks up tables, functions and types. `self.definitions` has the
-//! definitions as the query sees them, which are the stored ones for a bound view, and `planner.definitions` has the
-//! *present* ones. `Asked` collects what the planner has looked up so far. A *replacement* is a new state of a view
-//! that is built under a temporary name, and `future_name` is the name that it will get.
 
 mod bound_columns;
 
@@ -55,7 +52,8 @@ pub(crate) struct DefinedNames {
     bound: BTreeMap<String, BoundInput>,
     /// The columns that have their present types instead of the bound ones.
     present_types: InputColumns,
-    /// Whether the bound statements can be newer than the definitions.
+    /// Whether the bound statements can be newer than the definitions. That is so while a new state for a view (a
+    /// *replacement*) is built for a transaction that has not committed.
     is_ahead: bool,
     /// Whether tables with a key are read from their stored rows, instead of their topics. See
     /// [`Binding::reads_stored_tables`].
@@ -64,6 +62,8 @@ pub(crate) struct DefinedNames {
     pub keeps_events: bool,
     /// False if the query is planned only to learn what it uses.
     is_maintained: bool,
+    /// The definitions as the query sees them. For a bound view, these come from its binding, while
+    /// `planner.definitions` has the present ones.
     definitions: Arc<SqlCatalog>,
     asked: Mutex<Asked>,
 }
@@ -84,7 +84,7 @@ pub(crate) struct StoredResult {
     pub table: Arc<dyn TableProvider>,
     pub key: Option<Vec<String>>,
     pub shape: Arc<Shape>,
-    /// For the columns of `table`.
+    /// Which rows can no longer change, in terms of the columns of `table`.
     pub finality: Finality,
 }
 
@@ -113,6 +113,7 @@ impl Names for NoNames {
 }
 
 impl DefinedNames {
+    /// For a new view, whose names have their present meaning.
     pub fn current(planner: Planner) -> Self {
         Self {
             definitions: Arc::clone(&planner.definitions),
@@ -132,6 +133,7 @@ impl DefinedNames {
         Self { is_maintained: false, keeps_events: true, ..Self::current(planner) }
     }
 
+    /// For an existing view, whose names have the meaning that `binding` has recorded.
     pub fn bound(planner: Planner, binding: &Binding) -> Self {
         let definitions = Arc::new(SqlCatalog::new(Arc::new(binding.visible(&planner.definitions))));
         Self {
@@ -203,7 +205,8 @@ impl DefinedNames {
         self.asked.lock().relations.clone()
     }
 
-    /// A bound view sees neither the columns nor the key that the other view has gained since.
+    /// The materialized view `name` as a table to plan with. A bound view sees neither the columns nor the key that
+    /// this input has gained since, and sees the bound type of each column that is not in `present_types`.
     fn result(&self, name: &str) -> Result<Arc<dyn TableProvider>, SqlError> {
         let bound = self.bound.get(name);
         let shape = self.planner.shape_of(bound.map_or(name, |input| &input.name), bound.is_some())?;
@@ -232,8 +235,9 @@ impl DefinedNames {
         Ok(Arc::clone(&self.asked.lock().results.entry(name.to_owned()).or_insert(result).table))
     }
 
-    /// Whether a column that a view reads from the `bound` table can have got another type. A source causes that, and so
-    /// does a user who widens a table over the topic of producers.
+    /// Whether a column that a view reads from the `bound` table can have got another type. That is so if a source
+    /// copies (*captures*) the table from another database, or if a user has widened a column of a table over the topic
+    /// of producers.
     fn follows_types(&self, name: &str, bound: &CatalogItem) -> bool {
         let present = self.present_table(name).and_then(|table| table.table().ok());
         let is_widened = bound.table().ok().zip(present).is_some_and(|(bound, present)| {
@@ -243,7 +247,8 @@ impl DefinedNames {
         is_widened || bound.captured().is_some()
     }
 
-    /// The relation of such a table in a binding.
+    /// The relation of a table for which `follows_types` holds. The columns in `present_types` get their present types.
+    /// Those that still have another type than now are recorded as `retyped`.
     fn with_followed_types(&self, name: &str, bound: &TableDefinition) -> Relation {
         let present = self.present_table(name).and_then(|table| table.table().ok()).unwrap_or(bound);
         let id = |column: &str| (name.to_owned(), column.to_owned());

@@ -6,17 +6,9 @@
 //!
 //! The result depends only on the replicated state, so all members agree on it without a message.
 //!
-//! Invariants: each relation has at least one member. A member that has a reader also has its stored inputs. What the log
-//! cannot produce again, now or with the current configs of its topics, is on all voters and standbys.
-//!
-//! A *standby* is a member in a second region, and a *serving* member only answers queries; neither votes. A
-//! *replacement* is a new state of a view that is built under a temporary name, and its `future_name` is that of the
-//! view.
-//!
-//! A *stored relation* is a materialized view or a table with a key. Its `Binding` is stored with its definition, and
-//! names its inputs and its *state*, which is the directory of its data. A table with an `own_topic` is written by SQL.
-//! A sink can have its *own view*, a hidden materialized view that computes its rows. A *switchover* makes the second
-//! region the primary one.
+//! Invariants: each relation has at least one member. A member that has a reader also has its *stored* inputs, which
+//! are the materialized views and the tables with a key. What the log cannot produce again, now or with the current
+//! configs of its topics, is on all voters, and on the members in a second region (*standbys*).
 
 mod listing;
 
@@ -120,7 +112,8 @@ impl Placement {
         self.roles.nodes().filter(move |node| self.roles.has_label(*node, label))
     }
 
-    /// The voters and standbys. A switchover does not change this set, so it moves nothing.
+    /// The voters and standbys, without the members that only answer queries. Making the second region the primary one
+    /// does not change this set, so it moves nothing.
     fn full_members(&self) -> impl Iterator<Item = NodeId> {
         self.roles.nodes().filter(|node| self.roles.role(*node) != NodeRole::Serving)
     }
@@ -161,6 +154,7 @@ impl Placement {
         definitions: &SqlCatalog,
         shard: &ShardClient,
     ) {
+        // A table with its own topic is written by SQL statements.
         if relation.own_topic().is_some() {
             assignment.add(self.full_members(), PlacementReason::Written);
         }
@@ -173,7 +167,8 @@ impl Placement {
         }
     }
 
-    /// Gives each relation the members of its readers, and each replacement those of the view that it will replace.
+    /// Gives each relation the members of its readers. A *replacement*, which is a new state that is built under a
+    /// temporary name, gets those of the view that it will replace (`future_name`).
     fn add_readers(&mut self, mut ahead: Vec<Arc<CatalogItem>>, definitions: &SqlCatalog) {
         let replacements = Vec::from_iter(definitions.all().filter(|item| item.future_name().is_some()).cloned());
         while let Some(reader) = ahead.pop() {
@@ -252,7 +247,8 @@ pub(crate) fn with_inputs(mut readers: Vec<Arc<CatalogItem>>, definitions: &SqlC
     found
 }
 
-/// `item` if it is a sink, or else the sink to which it belongs.
+/// `item` if it is a sink. If it is the hidden view that computes the rows of a sink, or a replacement of that view,
+/// that sink.
 fn sink_of<'d>(item: &'d CatalogItem, definitions: &'d SqlCatalog) -> Option<&'d CatalogItem> {
     if item.kind == DefinitionKind::Sink {
         return Some(item);

@@ -150,7 +150,7 @@ impl Runner {
                         return Err(RunError::Stopped);
                     }
                 }
-                Err(RunError::Blocked(reason)) => self.rest_blocked(&reason)?,
+                Err(RunError::Blocked(reason)) => self.pause_as_stalled(&reason)?,
                 // The client of a temporary view gets the same error as for a query, and no operator needs to act.
                 Err(RunError::OutOfMemory(reason)) if self.context.is_temporary => {
                     if let Some(account) = daybook_account::Account::current() {
@@ -159,11 +159,11 @@ impl Runner {
                     return Err(RunError::Stalled(reason));
                 }
                 Err(RunError::OutOfMemory(reason)) => {
-                    self.rest_blocked(&reason)?;
+                    self.pause_as_stalled(&reason)?;
                     *self.context.earliest_step_end.lock() = self.context.shard.applied();
                 }
                 Err(RunError::UnfitValue(reason)) if !self.context.is_temporary => {
-                    self.rest_blocked(&reason)?;
+                    self.pause_as_stalled(&reason)?;
                     *self.context.earliest_step_end.lock() = self.context.shard.applied();
                     self.context.must_compare_inputs.store(true, Ordering::Relaxed);
                 }
@@ -198,14 +198,14 @@ impl Runner {
     fn rebuild_when_possible(&self, cause: &str) -> Result<(), RunError> {
         loop {
             match self.context.rebuild_without_loss(cause) {
-                Err(RunError::Blocked(reason)) => self.rest_blocked(&reason)?,
+                Err(RunError::Blocked(reason)) => self.pause_as_stalled(&reason)?,
                 result => return result,
             }
         }
     }
 
     /// Reports the relation as stalled, and pauses before the next attempt. Fails if it is asked to stop meanwhile.
-    fn rest_blocked(&self, reason: &str) -> Result<(), RunError> {
+    fn pause_as_stalled(&self, reason: &str) -> Result<(), RunError> {
         if daybook_handle::is_new_error(&format_args!("{}: {reason}", self.context.shared.name())) {
             tracing::error!(view = %self.context.shared.name(), %reason, "view stalled; retrying");
         }

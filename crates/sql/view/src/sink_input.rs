@@ -2,22 +2,20 @@
 //!
 //! The result is a `SinkPlan` with the columns, the key, and one of three ways to get rows:
 //!
-//! - A sink of upserts or a changelog reads the changed keys of a materialized view or a stored table (`KeyedView`).
+//! - A sink of upserts reads the changed keys of a materialized view or a stored table (`KeyedView`). So does a
+//!   *changelog*, which is the sink behind the option `topic` of a view.
 //! - A sink that appends a query without state, such as a filter, converts the records of one topic directly
 //!   (`RecordQuery`).
 //! - A sink that appends a query with state, such as closed time windows, reads the new rows of a view (`GrowingView`).
 //!
-//! If the sink needs a view that does not exist, the plan says so, and that view is created together with the sink.
+//! For example, a sink of upserts has the query `SELECT shop, sum(amount) FROM orders GROUP BY shop`. For
+//! `CREATE SINK`, `plan_sink` returns the key `shop` and `SinkFeed::NewView`, so a materialized view with that query is
+//! created together with the sink. When the sink starts, `plan_sink` finds this view, and returns a `KeyedView` over
+//! it.
 //!
-//! A *changelog* is the sink behind the option `topic` of a view. To *load* a target means to send all existing rows.
-//! The `Shape` of a query has its columns and key. An event is *hidden* once its stream is deleted or truncated.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A handle that `shows_draft()` sees the uncommitted definitions of an open transaction, and a
-//! `Draft` collects such changes. `planner.bind` plans a query with the current meaning of its names. With
-//! `keeping_events(true)`, the plan does not retract events that are hidden later. `named_input` is the table or view
-//! that the sink names instead of a query. A *handover* is the stored difference between a sink's previous input and
-//! its new one, which spares it a load.
+//! The methods belong to `Views`, the handle to all tables with a key and materialized views of this member. If that
+//! handle `shows_draft()`, it sees the uncommitted definitions of an open transaction. The plan of a stored input then
+//! has the columns and the key, but cannot be read.
 
 mod description;
 mod earlier_input;
@@ -160,6 +158,8 @@ impl Views {
         Ok(plans)
     }
 
+    /// Plans a sink that reads the table or materialized view `stored`. Fails if that relation does not run with the
+    /// planned columns.
     fn plan_stored_rows(
         &self,
         sink: &SinkDefinition,
@@ -199,6 +199,7 @@ impl Views {
 
         let keys = upsert_keys(sink, &shape, &with_present_names(planned, planner.definitions.named_input(sink)))?;
         let mut input = KeyedView::new(view, keys.clone(), stored)?;
+        // If the input was replaced, the handover has the difference to the previous one.
         input.handover = state_of(stored).and_then(|state| self.handovers().find(sink.id, &state));
         let feed = SinkFeed::View(Box::new(input));
         Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed })
@@ -221,7 +222,8 @@ impl Views {
         Ok(SinkPlan { table: TableDescription::default(), keys, topics, feed: SinkFeed::Uncommitted })
     }
 
-    /// Makes a new sink that has a query but no view omit the events that are hidden now.
+    /// Makes a new sink that has a query but no view omit the events that are *hidden* now, because their streams were
+    /// deleted or truncated.
     pub fn bind_hidden_events(&self, sink: &mut SinkDefinition) -> Result<(), SqlError> {
         let Some(select) = query_of_sink(sink) else { return Ok(()) };
         let (compiled, _) = self.planner(self.definitions()).keeping_events(true).bind(&select, "UTC")?;
@@ -231,8 +233,11 @@ impl Views {
         Ok(())
     }
 
+    /// Plans a sink that has no stored input yet. It reads records directly if its query needs no state, and it needs
+    /// neither upserts nor the order of events. Otherwise the plan asks for a new view.
     fn plan_sink_query(&self, sink: &SinkDefinition, select: String, planner: &Planner) -> Result<SinkPlan, SqlError> {
-        // If the sink turns out to need upserts, its view is bound again, and retracts hidden events.
+        // This plan keeps the events of streams that are deleted later, because appended rows cannot be retracted. If
+        // the sink turns out to need upserts, its view is planned again, and retracts them.
         let planner = planner.clone().keeping_events(true);
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
         let shape = compiled.shape()?;
@@ -252,7 +257,8 @@ impl Views {
         Ok(SinkPlan { table, keys, topics, feed: SinkFeed::Records(Some(Box::new(query))) })
     }
 
-    /// If upserts have their own view of a relation that has gained columns, the change that builds it again with them.
+    /// A sink of upserts can read a relation through its own view. If that relation has gained columns, this returns
+    /// the change that builds the view again with them.
     pub fn add_sink_columns(&self, sink: &SinkDefinition) -> Result<Option<ChangeDefinitions>, DraftError> {
         // A new view would lack the changes that the sink has not sent, and only a load could replace them.
         if sink.requires_appends() || sink.skips_load() {

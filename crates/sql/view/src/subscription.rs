@@ -20,7 +20,8 @@
 //!    (`subscription/continuation.rs`).
 //! 4. Otherwise it copies the next changes from the window. If the window has moved past the position, it fails with
 //!    `FellBehind`.
-//! 5. If a failing row affects the selected rows, it delivers the changes before that LSN, and then the error.
+//! 5. If the view's query raises an error for an input row (a *failing row*) that affects the selected rows, it
+//!    delivers the changes before that LSN, and then the error.
 //!
 //! For example, a subscription to `user_id = 7` is at LSN 100. The writes at LSNs 101 to 499 concern other users, and
 //! do not wake it. The write at LSN 500 reaches its inbox. It returns that change, and its position becomes 500.
@@ -28,13 +29,8 @@
 //! When a view is replaced, the subscription moves to the new view, and gets the difference as one change
 //! (`subscription/switch.rs`).
 //!
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a `SharedView`, which is what the job of a relation shares with
-//! its readers. Its lock `published` has the `Published` state, or `None` while the relation is not open. That state
-//! has the latest rows (`result`), their `lsn`, and a `window` of recent changes. `is_exact` is false in the middle of
-//! a large step. `named_since()` is the LSN from which this state has had the view's name. `request(lsn)` wakes the
-//! relation so that it advances, and `stop_at(lsn)` asks it not to *skip* that LSN by combining it with later writes. A
-//! *failing row* is an input row for which the view's query raises an error, and `needed` decides whether it concerns
-//! this subscriber.
+//! A relation that is behind combines several writes in one update (*step*), and so *skips* their LSNs. A subscriber
+//! that needs to stop at a certain LSN therefore announces it in advance, through the `goal` of `next_until`.
 
 mod continuation;
 mod router;
@@ -76,6 +72,7 @@ pub struct Subscription {
     continuation: Option<Box<Continuation>>,
     /// Its selection and its inbox. `None` if it follows all rows.
     route: Option<Route>,
+    /// Decides which failing rows concern this subscriber.
     needed: NeededRows,
     /// Every change up to here was taken.
     at: Lsn,
@@ -330,6 +327,7 @@ impl Subscription {
         self.history.get_or_insert(published.history());
         self.check_history_of(published)?;
         self.check_column_history(published)?;
+        // Before `named_since`, another state had the name of the view, so this one lacks the changes of that time.
         if self.at < view.named_since() {
             return Err(self.fell_behind(view.named_since()));
         }
@@ -383,7 +381,7 @@ impl Subscription {
     }
 
     fn take_from_window(&mut self, published: &Published) -> Result<Taken, SubscriptionError> {
-        let after = published.window.after(self.at).map_err(|gone| match gone {
+        let after = published.window.after(self.at).map_err(|gap| match gap {
             HistoryGap::Before { oldest } => self.fell_behind(oldest),
             HistoryGap::Skipped { after, .. } => self.fell_behind(after),
         })?;

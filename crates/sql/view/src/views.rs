@@ -7,12 +7,9 @@
 //! This file has the shared data and those lookups. The files in `views/` add the other methods: `lifecycle.rs` starts
 //! and stops everything, and `follow.rs` reacts to changed definitions.
 //!
-//! The *state* of a relation is its stored data, in a directory whose name a rename does not change. Its `SharedView`
-//! is what its job shares with readers, and `Planned` is its plan. A *replacement* is a new state of a view that is
-//! being built under a temporary name, and a *temporary* view belongs to one subscription. The *placement* says which
-//! members keep each relation; one that only others keep is *elsewhere*. `handovers` has the stored differences between
-//! the old and the new inputs of sinks. `log_chunks` finds the cached columnar copies (*chunks*) of topics. A *dump* is
-//! an export of states, for a backup or another member.
+//! For example, a session queries `totals` right after creating it. `view("totals")` waits until the view is started,
+//! finds its `Running` in the `Set`, and returns a `ViewHandle`. That wraps the `SharedView`, in which the job of the
+//! view publishes its rows. The view's stored data (its *state*) is in a directory whose name a rename does not change.
 
 mod cached;
 mod check;
@@ -81,7 +78,9 @@ struct Inner {
     shard: ShardClient,
     node: NodeId,
     definitions: CatalogReader,
+    /// Finds the cached columnar copies (*chunks*) of topics.
     log_chunks: LogChunks,
+    /// The stored differences between the old and the new inputs of sinks.
     handovers: Handovers,
     owner_check: Arc<OwnerCheckSlot>,
     erase_in_sessions: Mutex<Option<EraseInSessions>>,
@@ -108,13 +107,14 @@ struct Inner {
 #[derive(Default)]
 struct Set {
     definitions: Option<Arc<SqlCatalog>>,
+    /// Which members should keep each relation.
     placement: Arc<Placement>,
     views: BTreeMap<String, Running>,
     /// Views that were replaced a short time ago, and when.
     replaced: Vec<(Instant, Running)>,
     /// Views that are ending, and temporary ones.
     ending: Vec<Job>,
-    /// Each with the LSN that was applied before it started.
+    /// The views that belong to one subscription, each with the LSN that was applied before it started.
     temporary: Vec<(Lsn, Weak<SharedView>)>,
     is_closed: bool,
 }

@@ -1,24 +1,20 @@
 //! Computes one *handover*: the changes that take a sink from its position in a replaced view to the rows of the new
 //! view. With them, the sink need not send all rows again.
 //!
-//! 1. Take a snapshot of the old view at the last LSN before the switch.
-//! 2. Copy the changes of the old view that the sink has not sent. If the sink has not passed an earlier handover
-//!    either, copy its changes first.
-//! 3. Compare the snapshot with the new view, and store the difference as one more step. Only the columns that both
-//!    views have are compared.
-//! 4. Store the summary, which marks the handover as complete.
+//! For example, a sink has committed LSN 90, and its view is replaced at LSN 100 (`subject.at`). `Computation::compute`
+//! then does this:
 //!
-//! This runs on its own thread, so that neither the two relations nor their queries wait for it. If it fails, the sink
-//! loads its target. `compute/next_run.rs` has the procedure for a view that is built again instead of replaced.
+//! 1. It takes a snapshot of the `old` view at LSN 99. A view that is behind can combine many LSNs in one update (a
+//!    *step*), so `stop_at` first asks it to end a step there.
+//! 2. It copies the steps of the old view from LSN 91 to 99, each as one or more *pieces*. If the sink has not passed
+//!    an `earlier` handover either, it copies the changes of that one first.
+//! 3. It compares the snapshot with the `new` view at LSN 100, and stores the difference as one more step. Only the
+//!    columns that both views have are compared.
+//! 4. It stores the summary, which marks the handover as complete.
 //!
-//! The changes of one step are stored as one or more *pieces*. To *load* a target means to send all rows to it.
-//! `subject.at` is the LSN of the switch, and `stop_at` asks a relation not to skip an LSN, which it may otherwise do
-//! when it is behind.
-//!
-//! `Handover` (`handover.rs`) has the directory and the `State` of the result. Another thread cancels the computation
-//! by changing that state. `old` and `new` are the `SharedView` of each relation, which is what it shares with its
-//! readers. Its `published` has the rows and a `window` of recent changes, `request` asks it to advance to an LSN, and
-//! `named_since` is the LSN from which it had its name. A *step* takes a relation from one LSN to a later one.
+//! `set.rs` starts this on its own thread, so that neither the two relations nor their queries wait for it. Another
+//! thread cancels it by changing the `State` of the handover. If it fails, the sink sends all rows again.
+//! `compute/next_run.rs` has the procedure for a view that is built again instead of replaced.
 
 mod next_run;
 
@@ -142,7 +138,7 @@ impl Computation {
         writer.finish(summary)
     }
 
-    /// Two scans of the new input, at its first readable LSN from the switch on.
+    /// Two equal scans of the new input, at its first readable LSN from the switch on. The comparison needs both.
     fn new_rows(&self, new: &Arc<SharedView>) -> Result<[Snapshot; 2], SnapshotError> {
         let at = self.handover.subject.at;
         let guard = new.published.read();
@@ -155,6 +151,7 @@ impl Computation {
         Ok([new.snapshot_of(published, lsn)?, new.snapshot_of(published, lsn)?])
     }
 
+    /// Waits for the `earlier` handover, if there is one. Fails if it is unavailable, or has other columns than `old`.
     fn earlier_changes(&self) -> Result<Option<Arc<HandedChanges>>, RunError> {
         let Some(earlier) = &self.earlier else { return Ok(None) };
         loop {
@@ -272,6 +269,7 @@ impl<'a> Writer<'a> {
             position = earlier.summary.end;
         }
 
+        // Before `named_since`, another state had the name of the view, so `old` lacks the changes that the sink needs.
         if position < old.named_since() || position > last {
             return Err(RunError::Blocked("the sink is not at an LSN of its earlier input".to_owned()));
         }

@@ -1,18 +1,16 @@
 //! Starts, finds and removes the *handovers* of this member.
 //!
 //! When a sink begins to read another table or view, usually because its view was replaced, a handover stores the
-//! difference between the two. The sink then sends only that difference, instead of all rows. `views/follow.rs` starts
-//! one after such a change of the definitions. It is removed when the sink has passed it or was dropped, or when an
-//! erasure concerns its rows.
+//! difference between the two. The sink then sends only that difference, instead of all rows.
 //!
-//! The *state* of a relation is its stored rows and operators. It has a name of its own, which a replacement changes
-//! and a rename does not. So a sink has a new input when that name changes. A view can also build its state again under
-//! the same name, when it gets a new *run*, which is the job that maintains it with one plan.
+//! For example, a sink has committed LSN 90, and its view is replaced at LSN 100. The view keeps its name, but its
+//! stored data (its *state*) has a name of its own, and that has changed. `views/follow.rs` finds this with
+//! `new_inputs`, and calls `begin`. That starts a thread, which computes the changes from LSN 90 to the new rows. The
+//! sink gets the result through `find`. `remove_passed` removes it when the sink has committed its end or was dropped,
+//! and `erase` does so when an erasure concerns its rows.
 //!
-//! `Handover` and `Subject` are in `handover.rs`. The subject names the sink, its new state (`input`), and the LSN of
-//! the switch (`at`). `SharedView` is a running table or view, and it `is_elsewhere` if only other members keep it. The
-//! *binding* of a view is stored with its statement; it names the state that the view `replaces`, and the LSN at which
-//! it has `switched`. A `Hold` makes a relation keep its changes.
+//! A view can also build its state again under the same name, because a migration has changed its plan. The job with
+//! the old plan (its *run*) is then followed by another one. `rebuilt_inputs` and `close_run` handle this case.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -76,7 +74,8 @@ pub(crate) fn new_inputs(before: &SqlCatalog, after: &SqlCatalog) -> Vec<NewInpu
     found
 }
 
-/// Finds the sinks that need a handover if `view` is built again. The others load their targets.
+/// Finds the sinks that need a handover if `view` is built again, because they must never send all rows. The other
+/// sinks send all rows again.
 pub(crate) fn rebuilt_inputs(view: &CatalogItem, definitions: &SqlCatalog) -> Vec<NewInput> {
     let Some(state) = state_of(view) else { return Vec::new() };
     // The old run has stopped before the entry that has changed its plan, which is not later than this one.
@@ -90,7 +89,8 @@ pub(crate) fn rebuilt_inputs(view: &CatalogItem, definitions: &SqlCatalog) -> Ve
     found
 }
 
-/// The LSN at which `view` has replaced the state `old`. After an erasure, the old rows must not be kept.
+/// The LSN at which `view` has replaced the state `old`. `None` if it has not, or if an erasure has caused the
+/// replacement, because the old rows must then not be kept.
 fn replaced_at(view: &CatalogItem, old: &str) -> Option<Lsn> {
     let binding = Binding::of(view);
     binding.switched.filter(|_| binding.replaces.as_deref() == Some(old) && binding.rebuilt_at().is_none())
@@ -101,7 +101,7 @@ impl Handovers {
         Self { dir, shard, all: Mutex::default() }
     }
 
-    /// Finds those of an earlier process.
+    /// Opens the complete handovers that an earlier process has stored, and removes all other directories.
     pub fn open(&self, options: &ViewOptions) {
         for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let dir = entry.path();
@@ -113,6 +113,7 @@ impl Handovers {
         }
     }
 
+    /// The latest handover that takes `sink` to the state with the name `input`.
     pub fn find(&self, sink: Uuid, input: &str) -> Option<Arc<Handover>> {
         let all = self.all.lock();
         let of_sink = all.iter().map(|(handover, _)| handover).filter(|handover| handover.subject.sink == sink);
@@ -134,7 +135,8 @@ impl Handovers {
     ) {
         let open_run = Arc::new(OpenRun(Arc::clone(old)));
 
-        // If `old` has never been compared, the handovers that wait for it still have all that their sinks need.
+        // A handover from an even earlier run can still be waiting for the first result of `old`. It now waits for
+        // `new` instead, so its sink needs no second handover.
         let mut waiting = Vec::new();
         for (handover, _) in self.all.lock().iter() {
             let mut awaited = handover.awaited_run.lock();
@@ -151,6 +153,8 @@ impl Handovers {
         }
     }
 
+    /// Registers a handover, and starts its thread. Does nothing if the sink has no commit before the switch, if only
+    /// other members keep one of the relations, or if the old rows can have erased values.
     fn start(
         &self,
         input: NewInput,
@@ -194,6 +198,7 @@ impl Handovers {
         let handover = Arc::new(Handover { subject, dir, state: Mutex::new(State::Computing), awaited_run });
         self.all.lock().push((Arc::clone(&handover), Arc::downgrade(old)));
 
+        // The hold makes `old` keep its changes until the thread has copied them.
         let hold = Arc::<Hold>::default();
         old.holders.add_view(&hold);
         let old = Arc::clone(old);
@@ -205,8 +210,8 @@ impl Handovers {
         }
     }
 
-    /// Whether any is being computed, or one that needs the rows of `old`. One that waits for a view to be built again
-    /// does not count, because that lasts as long as its source is paused.
+    /// Whether a handover is being computed. With `old`, only those count that read the rows of that relation. One that
+    /// waits for a view to be built again never counts, because that lasts as long as its source is paused.
     pub fn is_computing(&self, old: Option<&Arc<SharedView>>) -> bool {
         self.all.lock().iter().any(|(handover, own)| {
             let awaits_run = handover.awaited_run.lock().is_some();

@@ -3,12 +3,10 @@
 //! A view or a sink that is behind *holds* the changes that it has not stored yet. If they exceed a limit, the reader
 //! loses them and must load its input again. Monitoring shows these numbers, so that users can act before that.
 //!
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
-//! the thread that maintains the relation shares with all readers. Its `hold` is the LSN up to which this view has
-//! stored the changes of its inputs (its *upstreams*), and `holders` has the holds of its own readers.
-//! `published.window.held` has the held changes, and `lost_up_to` there is the last one that the limit has removed. A
-//! *changelog* is the topic to which a view writes its changes. An *outbox* has the rows that a sink which appends has
-//! not delivered yet.
+//! For example, a paused sink has committed LSN 90, and its table keeps 3 MiB of later changes only for such readers.
+//! `held_by_sink` then returns 3 MiB, together with the limit. If the limit has already removed the changes up to LSN
+//! 95 (`lost_up_to`), it also reports `is_lost`. `largest_hold` answers the same for a view, by asking each table or
+//! view that it reads. Both are methods of `ViewHandle`, a reader's handle to one relation.
 
 use std::sync::Arc;
 
@@ -27,8 +25,8 @@ pub struct HeldBytes {
 }
 
 impl ViewHandle {
-    /// The largest amount of changes that this view holds in one input, or that its changelog holds in this view.
-    /// `None` if there are no holds.
+    /// The largest amount of changes that this view holds in one input, or that the writer of its changelog topic holds
+    /// in this view. A hold that has lost changes counts as the largest. `None` if there are no holds.
     pub fn largest_hold(&self) -> Option<HeldBytes> {
         let own = &self.shared.hold;
         let read = self.latest();
@@ -44,7 +42,8 @@ impl ViewHandle {
             .max_by_key(|held| (held.is_lost, held.bytes))
     }
 
-    /// What a sink holds of the changes of this relation, or of its outbox. `None` if it does not read them.
+    /// What a sink holds of the changes of this relation. For a sink that appends, it is the size of the undelivered
+    /// rows, which its view keeps in an *outbox*. `None` if the sink reads neither.
     pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
         if let Some(published) = self.shared.published.read().as_ref()
             && let Some(outbox) = &published.outbox

@@ -93,7 +93,7 @@ impl Live<'_> {
         self.finish_backlog(goal, &mut step)?;
         self.input.note_ends(changed.iter().map(|new| (new.partition, new.to.end)));
 
-        // A step with several chunks is slow because of its input, and combining such steps would save nothing.
+        // A step that has filled its buffer is slow because of its input, and combining such steps would save nothing.
         if step.reservation.is_none() {
             self.pace.note_step(began.elapsed());
         }
@@ -209,7 +209,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// Adds one change of the upstream with the index `number` to the step, and runs the dataflow if the chunk is full.
+    /// Adds one change of the upstream with the index `number` to the step, and runs the dataflow if the input is full.
     fn consume(
         &mut self,
         goal: Goal<'_>,
@@ -390,8 +390,8 @@ impl Live<'_> {
 
     /// Whether to build the view again after a lack of memory, because further retries could fail even with corrected data.
     ///
-    /// If the input `is_partial`, the correction can be in a later chunk. If the view has failing rows, its state can have
-    /// more rows of an endless recursion than one step can retract.
+    /// If the input `is_partial`, the correction can be in the rest of it. If the view has failing rows, its state can
+    /// have more rows of an endless recursion than one step can retract.
     fn needs_new_state(&self, is_partial: bool) -> bool {
         let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.earliest_step_end.lock();
         let has_failing_rows =

@@ -309,11 +309,11 @@ impl<'a> LiveOutput<'a> {
 
     /// Does a part of the work to remove the values of dropped columns. Returns false if there is none.
     pub fn remove_dropped_values(&mut self) -> Result<bool, RunError> {
-        let pass = self.read().table.as_ref().and_then(|table| table.identity.dropped_values.clone());
-        let Some(pass) = pass else { return Ok(false) };
+        let removal = self.read().table.as_ref().and_then(|table| table.identity.dropped_values.clone());
+        let Some(removal) = removal else { return Ok(false) };
 
         let tables = self.read().tables.clone();
-        let rest = pass.remove_part(&tables, &self.codec, &mut self.dropped_cursor)?;
+        let rest = removal.remove_part(&tables, &self.codec, &mut self.dropped_cursor)?;
         if rest.is_none() {
             tracing::info!(table = %self.context.shared.name(), "removed the values of dropped columns");
         }

@@ -1,4 +1,5 @@
-//! Reads a materialized view or a stored table for a sink that sends upserts or a changelog.
+//! Reads a materialized view or a stored table for a sink that sends upserts, or for a *changelog*, which is the sink
+//! that writes each change of a view to a topic.
 //!
 //! # The problem
 //!
@@ -18,27 +19,10 @@
 //! LSN 108. For a batch that ends at LSN 105, the only changed key is 7. The lookup finds `(7, 'sent')`, undoes the
 //! change at 108, and returns `(7, 'paid')`. A key without a row gets the count 0, and the sink deletes it.
 //!
-//! If the relation no longer has the changes after the position, or has skipped an LSN whose rows the target may have,
-//! the methods fail with `TooOld` or `Skipped`. The sink must then load its target again.
-//!
-//! Terms:
-//!
-//! - A `Piece` is one change of the relation, or one part of a large change. A *step* has all changes of one LSN.
-//! - A *changelog* is the sink that writes each change of a view to a topic.
-//! - A *captured* table is copied by a source. After a migration, a column can lack its values for some time.
-//! - A row is *unfit* if a value does not fit its column. The sink sets such rows aside (*parks* them).
-//! - The *value for older rows* is what a new column has in the rows that existed before it, usually its default.
-//!
-//! `self.view.shared` is what the job of the relation shares with its readers. Its lock `published` has the `Published`
-//! state, or `None` while the relation is not open. That state has the latest rows (`result`), their `lsn`, and a
-//! `window` of recent changes. `window.pieces_after(lsn)` fails if that LSN is too old or was *skipped*, which means
-//! that one step has combined it with later writes. `named_since()` is the LSN from which this state has had the view's
-//! name. `refusal`, `history_gap_error` and `unreadable` only build errors: the relation is not readable now, it no
-//! longer has an LSN, or a read has failed.
-//!
-//! `RowKeys` has the columns of the sink's key. With `counts_rows()`, equal rows are counted instead of being one row.
-//! A *failing row* is an input row for which the query of a view raises an error. `check_failure` and `unfit_keys` are
-//! in `unfit_rows.rs`, and `earlier_changes` is in `earlier_input.rs`.
+//! The relation lists its recent changes in `published.window`. A *step* is one update of the relation, and has one
+//! `Piece`, or several if it is large. A relation that is behind combines several writes in one step, and so *skips*
+//! their LSNs. If it no longer has the changes after the position, or has skipped an LSN whose rows the target may
+//! have, the methods fail with `TooOld` or `Skipped`. The sink must then load its target again.
 
 use std::sync::Arc;
 
@@ -80,7 +64,8 @@ pub struct KeyedView {
     pub(super) copies: u64,
     /// See [`Self::read_every_step`].
     reads_every_step: bool,
-    /// Before this LSN, a captured table can have NULL in place of the values of a column. `None` if it still has.
+    /// A *captured* table is copied by a source. After a migration, it can have NULL in place of the values of a column
+    /// until this LSN. `None` if it still has.
     values_from: Option<Lsn>,
     /// The first LSN at which all columns that have replaced other columns have their values. The steps before it are
     /// combined, because a reader would take their NULL for the value of the former column.
@@ -89,7 +74,8 @@ pub struct KeyedView {
     columns_from: Option<Vec<Lsn>>,
     /// The codec that the relation had when its changes were last read. It gets another whenever it opens its state.
     opening: Option<Arc<RowCodec>>,
-    /// Whether the next changes must include all unfit keys. The scan of a load can lack the rows of those keys.
+    /// Whether the next changes must include all *unfit* keys, whose rows are wrong because a value does not fit its
+    /// column. The scan of a load can lack the rows of those keys.
     begins_load: bool,
     /// The difference to the relation that the sink has read before this one, if it has recently changed its input.
     pub(super) handover: Option<Arc<Handover>>,
@@ -218,7 +204,8 @@ impl KeyedView {
         })
     }
 
-    /// Whether the reader needs every step. It then also waits while the view has failing rows.
+    /// Whether the reader needs every step. It then also waits while the view has *failing rows*, which are input rows
+    /// for which its query raises an error.
     pub fn is_changelog(&self) -> bool {
         self.keys.is_changelog()
     }
@@ -244,7 +231,8 @@ impl KeyedView {
     }
 
     /// Whether the rows that a sink has read at `lsn`, with the columns `version`, are still those of that LSN if each
-    /// added column gets its value for older rows.
+    /// added column gets its *value for older rows*. That is what the column has in the rows that existed before it,
+    /// usually its default.
     pub fn has_same_rows_as(&self, version: u64, lsn: Lsn) -> bool {
         let guard = self.view.shared.published.read();
         let Ok(published) = self.readable(guard.as_ref(), lsn) else { return false };
@@ -351,6 +339,7 @@ impl KeyedView {
         self.check_failure(lsn).or_else(|_| self.check_failure(first))?;
         drop(guard);
 
+        // The first test finds a step that began before `sent_before`, and the second one a step across `sent`.
         let skips_sent = |step: &Piece| step.after < sent_before || step.after < sent && sent < step.lsn;
         if let Some(step) = changes.iter().find(|step| step.skips_lsns && skips_sent(step)) {
             return Err(shared.history_gap_error(sent, HistoryGap::Skipped { before: step.after, after: step.lsn }));
@@ -375,6 +364,7 @@ impl KeyedView {
         };
         let mut steps = Vec::from_iter(ends.into_iter().map(step));
 
+        // A key can become unfit or fit without a change of its row, so those keys are added to each step.
         let mut from = after;
         for step in steps.iter_mut().filter(|_| !self.is_changelog()) {
             let unfit = self.unfit_keys(from, step.lsn, self.begins_load && from == after);
@@ -467,6 +457,8 @@ impl KeyedView {
         is_small.then(|| KeyRows { counts: vec![1; rows.num_rows()], rows })
     }
 
+    /// Copies the latest rows of the first `keys`, and lists the changes after `at`. Both are read under one lock, so
+    /// they agree.
     fn find(&self, at: Lsn, keys: &RecordBatch) -> Result<Found, SnapshotError> {
         let shared = &self.view.shared;
         let storage_keys = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
@@ -542,6 +534,8 @@ impl KeyedView {
         self.rows_of_piece(piece).map_err(|error| ArrowError::ExternalError(Box::new(error)))
     }
 
+    /// Returns `published` if keys can be looked up in it at `at`. Fails if the view was replaced, if it has not
+    /// reached that LSN, or if the index for the key of the sink is incomplete.
     fn readable<'k>(&self, published: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
         let shared = &self.view.shared;
         if let Role::Replaced { at, .. } = shared.links().role {
@@ -556,6 +550,9 @@ impl KeyedView {
         )
     }
 
+    /// The changes after `lsn`, beginning with those of a replaced input that the sink has not sent. Fails if they do
+    /// not continue what the target has: `lsn` is from before this state had the name of the view, or the state was
+    /// replaced by a copy since the sink began to read.
     fn changes_after(&self, published: &Published, lsn: Lsn) -> Result<impl Iterator<Item = Piece>, SnapshotError> {
         let shared = &self.view.shared;
         let (earlier, lsn) = self.earlier_changes(lsn)?;
@@ -582,6 +579,7 @@ impl ChangedKeys {
 }
 
 impl LaterKeys {
+    /// Makes the list match `pieces`. It keeps the hashes of the pieces that it already has, and computes the others.
     fn update(&mut self, pieces: &[Piece], view: &KeyedView) -> Result<(), ArrowError> {
         let is_same = |old: &Piece, new: &Piece| match (&old.rows, &new.rows) {
             (Some(old), Some(new)) => Arc::ptr_eq(old, new),

@@ -1,55 +1,34 @@
 //! Makes the running relations (materialized views and tables with a key) match the definitions in the log. It runs on
-//! every member, after each change of the definitions or of the placement.
+//! every member, after each change of the definitions or of the *placement*, which says which members keep each
+//! relation.
 //!
-//! # The problem
+//! One entry can create, drop, rename and replace many relations. Each must keep its stored data (its *state*) if that
+//! is still valid, and must learn of a replacement before it passes the LSN of that entry. Planning can take long, and
+//! the relations that the entry does not affect must not wait for it.
 //!
-//! One entry can create, drop, rename and replace many relations. Each must keep its state if that is still valid, and
-//! must learn of a replacement before it passes the LSN of that entry. Planning can take long, and the relations that
-//! the entry does not affect must not wait for it.
+//! For example, `ALTER MATERIALIZED VIEW a RENAME TO b` changes the name of a view, but not the name of its state. That
+//! is in the view's `Binding`, which is stored with its statement. So `follow` matches the running relations with the
+//! definitions by their states, and finds `a` again as `b`. The plan is equal, so the job that maintains the view with
+//! that plan (its *run*) continues. It only gets a new name and new `Links`, which list its inputs, sinks and indexes
+//! under one version of the definitions. A relation does not advance while its links are outdated.
 //!
-//! # Terms
-//!
-//! - A *state* is the stored data of a relation. It has its own name and directory, which a rename does not change.
-//!   Running relations are therefore matched by their states, and not by their names.
-//! - A *run* is one job that maintains a state with one plan. A new plan or new options start a new run.
-//! - The *links* of a relation name its inputs, sinks and indexes under one version of the definitions. A relation does
-//!   not advance while its links are outdated (`links.rs`).
-//!
-//! # The procedure
+//! The methods belong to `Inner`, which has one `Running` for each relation of this member in its lock `running`.
+//! `follow_definitions` does this:
 //!
 //! 1. `continue_unchanged` renews the links of all relations that the change does not affect, so that they advance.
 //! 2. `plan_changed` plans each relation whose `Basis` has changed, inputs first. The running relations are not locked
 //!    meanwhile.
 //! 3. `update` keeps each run whose plan and options are the same. Otherwise it closes the run, and starts another one
-//!    with the same directory.
-//! 4. A replaced view stays readable for a minute, for the readers that have not reached the switch. Its sinks get a
-//!    handover (`handover.rs`).
-//! 5. Each view registers its hold on the changes of its inputs. Only then do the relations get their new links, so
-//!    that none discards a change that a new reader needs.
+//!    with the same directory. A relation that only other members keep (`Presence::Elsewhere`) is planned, but not run.
+//! 4. If the binding says that a new state `replaces` an old one, the old view stays readable for a minute, for the
+//!    readers that have not reached the switch. Each of its sinks gets a *handover*, which is the stored difference
+//!    between the two results, so that it need not send all rows again.
+//! 5. Each view registers a *hold*, which makes its inputs keep the changes that it has not stored. Only then do the
+//!    relations get their new links, so that none discards a change that a new reader needs.
 //! 6. The states that no definition names are removed.
-//!
-//! For example, `ALTER MATERIALIZED VIEW a RENAME TO b` finds the same state under the name `b`, with an equal plan.
-//! The run continues, and only gets a new name and new links.
 //!
 //! Invariants: a state is removed only if no definition names it, or if `moves.rs` has released it. Only one thread
 //! follows the definitions at a time.
-//!
-//! The *binding* of a view is stored with its statement, and names its state, its inputs, and the state that it
-//! `replaces`. If it has a `future_name`, the view is a replacement that is being built. The *presence* of a relation
-//! says whether this member keeps it; one that is `Elsewhere` is only planned here. A *shape* has the columns and the
-//! key of a plan.
-//!
-//! `Inner` (`views.rs`) is the data behind `Views`, the handle to all tables and views of this member. Its lock
-//! `running` has a `Set`, whose `views` has one `Running` for each relation, by name. That has the plan (`planned`),
-//! the `job` that maintains the relation, the directory of its stored state (`dir`), and what the job shares with
-//! readers (`shared`). `set.replaced` has the replaced views that are still readable, and `set.ending` the jobs that
-//! are removing a state. The lock `following` serializes this procedure. `run`, `end` and `stalled` (`jobs.rs`) start a
-//! job, stop one and remove its state, and register a relation that has no plan.
-//!
-//! The *placement* says which members should keep each relation. A *hold* makes a relation keep its changes until a
-//! reader has stored their effect. A *handover* is the stored difference between the old and the new input of a sink,
-//! which lets it continue without sending all rows again. A *temporary* view belongs to one subscription. `has_outbox`
-//! marks the view of a sink that appends, which keeps only the undelivered rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +63,9 @@ use crate::table::has_same_columns;
 pub(super) struct Planned {
     basis: Basis,
     view: ViewDefinition,
+    /// The columns and the key of the result, and the hashes that say whether a stored state fits the plan.
     pub shape: Arc<Shape>,
+    /// The inputs that it reads from topics.
     pub inputs: Vec<Arc<Relation>>,
     /// The tables whose stored rows it reads.
     pub stored_tables: Vec<Arc<Relation>>,
@@ -127,7 +108,8 @@ impl Inner {
         self.follow(definitions, placement, &BTreeSet::new());
     }
 
-    /// Follows a change of the members or the topics. Removes the `released` relations if the placement is still `known`.
+    /// Follows a change of the members or the topics. `released` has the relations that this member may give up under
+    /// the placement `known`, so it is ignored if the placement has changed since.
     pub(super) fn follow_moves(&self, known: &Placement, mut released: BTreeSet<DefinitionId>) {
         let _following = self.following.lock();
         let definitions = self.definitions.current();
@@ -312,9 +294,10 @@ impl Inner {
         })
     }
 
-    pub(super) fn remove_replaced(&self, set: &mut Set, kept: Duration) {
+    /// Removes the views that were replaced at least `readable_for` ago, unless a handover still needs their rows.
+    pub(super) fn remove_replaced(&self, set: &mut Set, readable_for: Duration) {
         let is_expired = |(since, old): &mut (Instant, Running)| {
-            since.elapsed() >= kept && !self.handovers.is_computing(Some(&old.shared))
+            since.elapsed() >= readable_for && !self.handovers.is_computing(Some(&old.shared))
         };
         let expired: Vec<_> = set.replaced.extract_if(.., is_expired).collect();
         expired.into_iter().for_each(|(_, old)| self.remove(set, old));
@@ -331,7 +314,9 @@ impl Inner {
         set.ending.push(self.end(running));
     }
 
-    /// Keeps the view running if its plan and options are unchanged. Otherwise it starts again with its stored state.
+    /// Returns the relation that runs with `plan`. `known` is the one that has the same state now, and it continues if
+    /// its plan and options are unchanged. Otherwise a new run starts with the stored state. If planning has failed,
+    /// the relation is stalled with that reason.
     fn update(
         &self,
         mut known: Option<Running>,
@@ -441,6 +426,7 @@ impl Inner {
         Running { planned: Some(planned), ..running }
     }
 
+    /// Plans one relation, and derives its options from its definition.
     fn plan(
         &self,
         basis: Basis,
@@ -466,6 +452,7 @@ impl Inner {
         } else {
             let options = ViewDefinition::of(view.view()?, self.options.retain)?;
             let sink = sink_of_outbox(view.future_name().unwrap_or(&view.name), definitions);
+            // The view of a sink that appends keeps only the undelivered rows, in an *outbox*.
             let has_outbox = sink.is_some();
             let sorts_by_cause = sink.is_some_and(|sink| sink.sink().is_ok_and(|sink| sink.appends_events()));
             // The input of appends cannot be corrected, so most sinks omit a failing row. A sink of events must keep the
@@ -501,7 +488,8 @@ impl Set {
         let results = running.planned.iter().flat_map(|planned| &planned.results);
         let upstreams = results.filter_map(|name| self.link(shared, &binding.inputs.get(name)?.name, definitions));
 
-        // A replacement does not have the labels of the indexes, because they are properties of its view.
+        // The label of an index restricts it to some members. A replacement that is being built does not have these
+        // labels, so they are taken from the view whose name it will get (`future_name`).
         let labeled = item.future_name().and_then(|name| definitions.get(name)).map_or(item, Arc::as_ref).indexes();
         let declared = item
             .indexes()
@@ -531,7 +519,8 @@ impl Set {
         Links { id: None, definitions, upstreams, sinks, indexes, columns, role, origin }
     }
 
-    /// A temporary view follows a renamed view. It keeps its link to a dropped one, and stops with that view.
+    /// Renews the links of a temporary view, which belongs to one subscription. It follows an input that was renamed.
+    /// It keeps its link to one that was dropped, and stops with that input.
     pub(super) fn link_temporary(&self, temporary: &SharedView) {
         let Some(definitions) = self.definitions.clone() else { return };
 
@@ -551,6 +540,7 @@ impl Set {
         });
     }
 
+    /// The link through which `reader` reads the relation `name`. `None` if that relation is not in the set.
     pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);

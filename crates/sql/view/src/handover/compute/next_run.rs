@@ -13,9 +13,8 @@
 //! For example, `id` changes from `int` to `bigint`. The old row `(7, 'new')` then equals the new row `(7, 'new')`, and
 //! is not sent. If an old value does not fit its new type exactly, the computation fails.
 //!
-//! This file extends `Computation` and `Writer` (`compute.rs`). `old` is what the old run shares with its readers, and
-//! its `published` has the rows and a `window` of recent changes. A state `is_exact` if its rows are those of one LSN.
-//! `earlier` is a handover that the sink has not passed either. A *piece* is one stored change.
+//! `Computation::run` (`compute.rs`) calls `compute_for_next_run` on the thread of the handover. `self.old` is the old
+//! run, and the `Writer` stores each change as a numbered *piece*.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -52,7 +51,8 @@ impl Computation {
         let deadline = Instant::now() + REPLACED_KEPT;
         let frozen = self.read_old(Lsn(0), deadline, Published::frozen)?;
         let last = frozen.lsn;
-        // Such a handover would wait for the old run, which no longer advances.
+        // `earlier` is a previous handover that the sink has not passed either. If its switch is after `last`, it would
+        // wait for the old run, which no longer advances.
         if self.earlier.as_ref().is_some_and(|earlier| last < earlier.subject.at) {
             return Err(RunError::Blocked("the view has not reached an earlier change of its query".to_owned()));
         }
@@ -99,8 +99,9 @@ impl Computation {
         writer.finish(summary)
     }
 
-    /// Reads the old state once it is exact at `lsn_min` or later. The run can be stalled, for example if the column
-    /// was dropped before its successor got its name.
+    /// Calls `read` as soon as the old run has the complete rows of `lsn_min` or a later LSN. Fails if that run has
+    /// stopped or was never readable, or at the `deadline`. It is stalled, for example, if a column was dropped before
+    /// another one got its name.
     fn read_old<T>(
         &self,
         lsn_min: Lsn,

@@ -204,6 +204,7 @@ impl LiveInput<'_> {
         self.context.reject(|| self.topic_name(partition.topic), &[removed]);
     }
 
+    /// Adds to the missed offsets, and reports them to the other members. Fails if one of those has missed fewer.
     fn note_missed(&mut self, missed: MissedOffsets) -> Result<(), RunError> {
         self.missed += missed;
         self.is_compared = false;

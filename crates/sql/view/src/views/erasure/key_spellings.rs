@@ -1,14 +1,11 @@
 //! Finds the other spellings of the keys that an erasure names, before that erasure is proposed.
 //!
-//! An erasure compares the bytes of keys. If it removed only `{"id":7}`, an older record with the key `{"id": 7}` would
-//! stay in the log, and become the row again. So all spellings that a table takes for one key become selectors.
-//! [`KeySearch`] has the rules.
+//! An *erasure* removes chosen records from a topic, and compares the bytes of their keys. If it removed only
+//! `{"id":7}`, an older record with the key `{"id": 7}` would stay in the log, and become the row again. So the erasure
+//! must name all spellings that a table takes for one key. [`KeySearch`] has the rules.
 //!
-//! An *erasure* removes the records that its *selectors* name, here by key. `Views` (`views.rs`) is the handle to all
-//! tables with a key and materialized views of this member, and `shard()` is its client of the log. A `Survey`
-//! (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the erasures, and the tables and views of
-//! this member. `records_of` returns the last record of each key that a table stores, or `None` if the table is
-//! stalled.
+//! In the example, `key_spellings` gets `{"id":7}`, reads all records of the topic, and finds `{"id": 7}`. If retention
+//! has removed records, it also searches the tables over that topic, which still store the last record of each key.
 
 use bytes::Bytes;
 use daybook_handle::PartitionCut;

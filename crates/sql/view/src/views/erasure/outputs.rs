@@ -1,5 +1,6 @@
-//! Passes erasures on to the *outputs* of relations, and reports how far each has come. An output is a changelog, a
-//! sink, one table of a sink with several tables, or the topic of a view that is refreshed on a schedule.
+//! Passes erasures on to the *outputs* of relations, and reports how far each has come. An output is a sink, one table
+//! of a sink with several tables, the topic to which a view writes its changes (its *changelog*), or the topic of a
+//! view that is refreshed on a schedule.
 //!
 //! # The problem
 //!
@@ -9,7 +10,9 @@
 //!
 //! # One round
 //!
-//! `views/erasure.rs` calls `clean_outputs` in each round, with a `Survey` of all relations. For each output:
+//! `views/erasure.rs` calls `clean_outputs` in each round, with a `Survey` of all relations. That says up to which LSN
+//! each relation has applied the erasures (`done`), and whether it is `Clean`, is `Outdated`, or is `Kept` with its
+//! erased data at the request of the user. For each output:
 //!
 //! 1. It finds the erasures of its input topics that the output has not handled.
 //! 2. An erasure is *ready* when the table or view that the output reads has applied it. Until then it is *blocked*.
@@ -21,17 +24,9 @@
 //! writes all current rows once more, and proposes a follow-up that removes the earlier values from the changelog
 //! topic. The views of that topic handle the follow-up like any other erasure.
 //!
-//! Each output is a *location* in the report of the erasure. Data that Daybook cannot remove, such as rows that were
-//! appended to files, is reported as out of reach.
-//!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions, the topics (`catalog`), the
-//! erasures, and the tables and views of this member. The `condition` of a view is `Outdated` if it can contain erased
-//! records, `Kept` if the user has chosen to leave them there, and otherwise `Clean`. Its `done` is the LSN up to which
-//! it has no erased record, and `all_topics` includes the topics that it reads through other views. A *changelog*
-//! writes each change of a view to a topic. A sink reports the tables and columns that it has written
-//! (`WrittenLocations`), and one is *abandoned* if the sink no longer updates it. *Parked* rows are those that the
-//! target has refused.
+//! Each output is one line (a *location*) in the report of the erasure. Data that Daybook cannot remove is reported as
+//! out of reach. That applies to rows that were appended to files, and to *abandoned* data, which is in a table or
+//! column of a target that the sink has written earlier, but no longer updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -133,6 +128,8 @@ impl Views {
         stored_inputs(sink, &self.definitions()).iter().filter_map(rebuilt_at).max()
     }
 
+    /// Does one round for all outputs. Stores the erasures that are ready for [`Self::take_follow_ups`], and returns
+    /// the lines of the report.
     pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<LocationReport> {
         let mut locations = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
         let mut by_definition = BTreeMap::new();
@@ -239,7 +236,8 @@ impl Views {
         Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
     }
 
-    /// Why the earlier records of a changelog topic must stay.
+    /// Why the earlier records of a changelog topic must stay. `None` unless the topic begins with records that no view
+    /// has written.
     pub(super) fn foreign_records(&self, output: &Output<'_>) -> Option<String> {
         let (topic, name) = output.topic.as_ref().filter(|_| output.is_changelog())?;
         let first = first_records(self.shard(), *topic).ok()?;
@@ -249,6 +247,7 @@ impl Views {
             .then(|| format!("topic \"{name}\" begins with records that no view wrote; erase it separately"))
     }
 
+    /// Lists all changelogs, sinks, tables of sinks and scheduled views, each with the topics from which its rows come.
     pub(super) fn outputs<'s>(&self, survey: &'s Survey) -> Vec<Output<'s>> {
         let find = |name: &str| survey.catalog.topic(name).map(|topic| (topic.id, name.to_owned()));
         let changelogs = survey.named_views().filter_map(|(name, view)| {
@@ -328,6 +327,7 @@ impl Unhandled {
         }
     }
 
+    /// The erasures that are ready for all outputs of the definition. `None` if there are none.
     fn due(self, output: Output<'_>) -> Option<FollowUps> {
         let mut parents = Vec::from_iter(self.ready.into_values().filter(|parent| !self.blocked.contains(&parent.lsn)));
         parents.drain(..parents.len().saturating_sub(FOLLOW_UPS_MAX));
@@ -337,6 +337,7 @@ impl Unhandled {
 }
 
 impl Output<'_> {
+    /// Whether the output only adds rows to its target, and so cannot replace earlier ones.
     pub fn appends(&self) -> bool {
         self.view.is_none() && !self.definition.is_scheduled()
             || !self.is_changelog() && self.definition.sink().is_ok_and(SinkDefinition::requires_appends)
@@ -377,6 +378,7 @@ impl Output<'_> {
         found
     }
 
+    /// What the output waits for, as the report shows it. `condition` is that of its input.
     fn reason(&self, condition: Condition) -> &'static str {
         match self.view {
             Some(view) if condition != Condition::Clean && view.shared.is_table => {
@@ -445,6 +447,8 @@ fn last_handled(
     erasures_of(&survey.erasures, topics).find(|erasure| is_handled(erasure.id)).map(|erasure| erasure.lsn)
 }
 
+/// Says which erased data stays in the target of `sink`. `None` if the sink removes it, or if the target is a topic
+/// that is reported separately.
 fn remains(survey: &Survey, sink: &SinkDefinition, upserts: bool) -> Option<String> {
     match sink.written_topic() {
         _ if upserts => (survey.sink_keeps_earlier_rows)(&sink.kind)

@@ -1,19 +1,17 @@
-//! Works out what an erasure would do to tables, views and sinks, before it is proposed. A dry run shows this plan.
+//! Works out what an *erasure*, which removes selected records from topics, would do to tables, views and sinks. It
+//! runs before the erasure is proposed, and a dry run shows its result.
 //!
-//! Starting from the erased topics, it follows each view, changelog and sink that reads them, and the topics that those
-//! write. It lists what happens to each, and the copies that Daybook cannot remove.
+//! For example, a customer is to be erased from the topic `orders`. The view `totals` reads that topic, and writes its
+//! changes to the topic `totals-log`. The plan says that `totals` is built again, and that `totals-log` keeps only the
+//! current rows. That topic then counts as erased too, so its readers are listed next. The plan also names the copies
+//! that Daybook cannot remove, such as those in a table that a sink no longer updates (*abandoned* data).
 //!
 //! It also finds reasons to refuse the erasure. The main one is a view that cannot be built again without a loss,
 //! because retention has removed a part of its input. The user must then choose between `--rebuild` and `--keep`.
 //! Others are erasures that would make records invalid for a table, or let an older value of a key return.
 //!
-//! An *erasure* is a command in the log that removes selected records from topics, usually those of one person. It has
-//! one *rule* for each topic. `Views` (`views.rs`) is the handle to all tables with a key and materialized views of
-//! this member, and `shard()` is its client of the log. A `Survey` (`affected.rs`) is a snapshot of the definitions,
-//! the topics (`catalog`), the erasures, and the tables and views of this member. The `condition` of a view is
-//! `Outdated` if it can contain erased records, `Kept` if the user has chosen to leave them there, and otherwise
-//! `Clean`. A *location* is one line of the report, such as a view or a sink. *Abandoned* data is in a table or column
-//! of a target that its sink no longer updates, and *parked* rows are those that a target has refused.
+//! `plan_erasure` works on a `Survey`, which is a snapshot of the definitions, the topics, and the tables and views of
+//! this member. Each line of the plan is about one *location*, such as a view or a sink.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +42,8 @@ pub struct ErasureRequest {
     pub keep: Vec<String>,
     /// For each topic in which records with keys are removed by a header or an offset, one of those records.
     pub parts_of_keys: Vec<(TopicId, PartitionIndex, Offset)>,
-    /// The encoded erasure. The tables are searched with its first rule.
+    /// The encoded erasure. It has one *rule* for each topic, which selects the records. The tables are searched with
+    /// the first rule.
     pub erasure: Option<Vec<u8>>,
     /// The keys that it selects, unless this is a dry run. With them, a table need not search for their hashes.
     pub keys: Vec<Vec<u8>>,
@@ -180,7 +179,8 @@ impl Views {
         Ok(plan)
     }
 
-    /// The same locations as the report of the erasure will name, if it cleans the topics `erased`.
+    /// The locations that will keep erased data, each with the reason, if the erasure cleans the topics `erased`. The
+    /// report of the erasure will name the same ones.
     fn unreached(
         &self,
         survey: &Survey,
@@ -239,6 +239,7 @@ fn not_on_voters(view: &str) -> String {
     )
 }
 
+/// Begins a plan. It has a refusal for each view in the request that does not exist, or is to be both rebuilt and kept.
 fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
     let unknown = request.rebuild.iter().chain(&request.keep).filter(|name| !survey.views.contains_key(*name));
     let unknown = unknown.map(|name| format!("materialized view \"{name}\" does not exist"));
@@ -247,7 +248,8 @@ fn check_names(survey: &Survey, request: &ErasureRequest) -> ErasurePlan {
     ErasurePlan { refusals: unknown.chain(both).collect(), ..ErasurePlan::default() }
 }
 
-/// In a table with keys, removing only the last record of a key would make the record before it the row.
+/// A refusal for each table in which the erasure selects a record by something else than its key. Removing only the
+/// last record of a key would make the record before it the row.
 fn revived_rows(survey: &Survey, parts_of_keys: &[(TopicId, PartitionIndex, Offset)]) -> Vec<String> {
     let refusal = |table: &TableDefinition| {
         let topic = survey.catalog.topic(&table.topic).filter(|_| table.replaces_by_key())?;
@@ -280,7 +282,8 @@ fn report_renamed_columns(survey: &Survey, request: &ErasureRequest, plan: &mut 
     }
 }
 
-/// A table would reject the changed records, and so lose their other columns too.
+/// A refusal for each table in which an erased field is a NOT NULL column. The table would reject the changed records,
+/// and so lose their other columns too.
 fn rejected_rows(survey: &Survey, request: &ErasureRequest) -> Vec<String> {
     let is_erased = |name: &str| survey.catalog.topic(name).is_some_and(|topic| request.topics.contains(&topic.id));
     let refusal = |(table, column): (String, String)| {

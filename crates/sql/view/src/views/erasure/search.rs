@@ -5,10 +5,9 @@
 //! ones. The history of the table begins later than the topic, and lacks rolled-back rows. So this reads all three: the
 //! history, the topic, and the records that only the table still stores. [`RowSearch`] decides what is selected.
 //!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. `RowSearch` collects the keys and offsets of the selected records in `found`. The *history*
-//! of a table has the earlier versions of its rows, and `LastRecords` has the last record of each key.
-//! `handle.reach(lsn)` waits until the table has advanced to that LSN.
+//! For example, the condition is `email = 'a@example.com'`, and customer 7 has changed that address since. An earlier
+//! version of row 7 matches, so `search_rows` selects the records of that row, including the later ones. It returns
+//! their keys or offsets, which the erasure then names.
 
 use std::collections::BTreeMap;
 
