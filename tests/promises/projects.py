@@ -123,6 +123,7 @@ def test_a_mistake_names_its_line_and_changes_nothing():
 
         for text, expected in {
             "CREATE TABLE more (id int);\nCREATE VIEW wrong AS\nSELECT missing FROM orders": "bad.sql:3: column",
+            "CREATE TABLE more (a int PRIMARY KEY, b int PRIMARY KEY)": "bad.sql:1: a table can have only one PRIMARY KEY",
             "INSERT INTO orders VALUES (1)": "bad.sql:1: a project cannot contain this INSERT",
             "CREATE VIEW paid AS SELECT 1": 'declares "paid" twice',
             "CREATE SINK hook FROM best INTO WEBHOOK (url = '${NOT_SET}')": "bad.sql:1: the variable NOT_SET is not set",

@@ -224,9 +224,7 @@ impl Body {
     }
 
     fn read_key(&mut self, cursor: &mut TokenCursor<'_>, at: usize) -> Result<(), SqlError> {
-        if !self.keys.is_empty() {
-            return Err(SqlError::syntax("a table can have only one PRIMARY KEY").at(at));
-        }
+        self.refuse_second_key(at)?;
         cursor.expect_token(&Token::LParen)?;
         loop {
             let at = cursor.position();
@@ -237,6 +235,15 @@ impl Body {
             }
         }
         cursor.expect_token(&Token::RParen)
+    }
+
+    fn refuse_second_key(&self, at: usize) -> Result<(), SqlError> {
+        if self.keys.is_empty() {
+            return Ok(());
+        }
+        Err(SqlError::syntax("a table can have only one PRIMARY KEY")
+            .with_hint("for a key of several columns, write PRIMARY KEY (a, b) after the columns")
+            .at(at))
     }
 
     fn read_watermark(&mut self, cursor: &mut TokenCursor<'_>, at: usize) -> Result<(), SqlError> {
@@ -328,6 +335,7 @@ impl Body {
             } else if cursor.accept(&["GENERATED"]) {
                 column.identity = Some(identity::read(cursor, &column).map_err(|error| error.at(option_at))?);
             } else if cursor.accept(&["PRIMARY", "KEY"]) {
+                self.refuse_second_key(option_at)?;
                 self.keys.push((column.name.clone(), option_at));
             } else if column.unit.is_none() && cursor.accept(&["UNIT"]) {
                 types::read_unit(cursor, &mut column)?;
