@@ -144,6 +144,23 @@ def test_a_mistake_names_its_line_and_changes_nothing():
         assert versions(app) == before
 
 
+def test_a_change_of_how_a_column_is_read_or_compared_is_not_overlooked():
+    with SignedIn() as app:
+        tables = """
+            CREATE TOPIC 'clicks';
+            CREATE TABLE clicks (at timestamptz UNIT SECONDS) FROM TOPIC clicks;
+            CREATE TABLE countries (code varchar(2))"""
+        project = Project(app, tables)
+        project.apply()
+
+        for old, new, expected in [
+            ("UNIT SECONDS", "UNIT MILLISECONDS", 'column "at"'),
+            ("varchar(2)", "char(2)", "code"),
+        ]:
+            project.write("all.sql", tables.replace(old, new))
+            assert expected in (error := project.refusal()), (new, error)
+
+
 def test_a_rebuild_that_would_lose_history_needs_the_flag():
     with SignedIn() as app:
         project = Project(app, "CREATE TOPIC 'clicks'; CREATE TABLE clicks (n int) FROM TOPIC clicks; CREATE MATERIALIZED VIEW total AS SELECT sum(n) FROM clicks")

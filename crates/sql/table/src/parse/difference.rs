@@ -63,7 +63,9 @@ impl CreateTable {
             ));
         };
 
-        let type_of = |column: &Column| (column.data_type.clone(), column.pg_type, column.modifier);
+        let type_of = |column: &Column| {
+            (column.data_type.clone(), column.pg_type, column.modifier, column.is_varchar, column.is_padded())
+        };
         let action = match (&present.default, &column.default) {
             _ if type_of(present) != type_of(column) => format!("TYPE {}", &wanted.text()[layout.sql_type.clone()]),
             (Some(_), None) => "DROP DEFAULT".to_owned(),
@@ -108,11 +110,11 @@ impl CreateTable {
         let differs = |(column, layout): &(&Column, &super::create_table::ColumnLayout)| {
             old.column(&column.name).is_some_and(|present| {
                 let has_other_origin = layout.origin.is_some() && present.origin != column.origin;
-                has_other_origin || (present.identity, present.locale) != (column.identity, column.locale)
+                has_other_origin || fixed_clauses(present) != fixed_clauses(column)
             })
         };
         let changed = new.columns.iter().zip(&wanted.parts.layout.columns).find(differs);
-        Ok(changed.map(|(column, _)| format!("path, collation or identity of column \"{}\"", column.name)))
+        Ok(changed.map(|(column, _)| format!("path, unit, collation or identity of column \"{}\"", column.name)))
     }
 
     /// The watermark with the name of its column, whose position can differ between two statements.
@@ -121,6 +123,11 @@ impl CreateTable {
         let name = &self.definition.columns.get(watermark.column)?.name;
         Some((name, crate::definition::Watermark { column: 0, ..watermark }))
     }
+}
+
+/// The clauses of a column that `ALTER TABLE` cannot change. The comparison of a `char(n)` belongs to its type instead.
+fn fixed_clauses(column: &Column) -> impl PartialEq + '_ {
+    (column.identity, column.locale, column.unit, column.comparison.as_ref().filter(|_| !column.is_padded()))
 }
 
 fn is_same_expression(one: &str, other: &str) -> bool {
