@@ -64,7 +64,7 @@ pub(crate) struct Part {
 pub(crate) struct PartWriter<'a> {
     pub upload: &'a Upload<'a>,
     pub bucket: &'a Bucket,
-    /// False if the pages of the previous restore point can have erased data.
+    /// False if the pages of the previous restore point can have erased data, or are too old to be kept.
     pub may_patch: bool,
     /// The time of the new restore point.
     pub now: TimestampMs,

@@ -49,15 +49,16 @@ impl Worker {
         let is_due = last.is_none_or(|PointId { entry: (point_term, lsn), time }| {
             let age_ms = |time: TimestampMs| self.shard.clock().now_ms().abs_diff(time.0);
             let is_old = age_ms(time) >= self.tier.options.restore_point_interval_ms;
-            let has_old_patch =
-                self.patched_since.is_some_and(|time| age_ms(time) >= self.tier.options.patch_age_ms_max);
+            // A deleted row stays in the base of a patch, and for some time in the recent changes of its table. Those
+            // expire without a new entry, so even a point without a patch must be replaced.
+            let has_old_rows = age_ms(self.patched_since.unwrap_or(time)) >= self.tier.options.patch_age_ms_max;
             let is_before_gap = lsn.0 < self.tier.point_needed.load(Ordering::Acquire);
             // Retention keeps the records that the tables and views in the last restore point have not read. Their
             // checkpoints can advance without a new entry, and a new restore point then lets retention continue.
             let is_awaited = self.tier.views.get().is_some_and(|views| views.holds().is_ahead_of_bucket());
             point_term < term
                 || is_before_gap
-                || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_patch))
+                || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_rows))
         });
         let damage = self.tier.uploader.lock().damaged.len();
         // A new point is also due when more chunks are known to be damaged, or an operator has given up another data
@@ -161,15 +162,17 @@ impl Worker {
         let previous = self.last_point()?;
         let mut uploader = self.tier.uploader.lock();
         let upload = uploader.begin(&files, previous.as_ref(), &|node| self.is_removed(node))?;
+        let patch_age_ms_max = self.tier.options.patch_age_ms_max;
+        let is_recent = previous.as_ref().is_some_and(|(last, _)| last.time.0.abs_diff(id.time.0) < patch_age_ms_max);
         let previous = previous.map(|(_, point)| point).unwrap_or_default();
         let mut hashes = self.hashes.successor(&self.tier.shard_dir.join(TEMPORARY_FILE));
         let mut parts = PartWriter {
             upload: &upload,
             bucket: &self.tier.bucket,
-            // A patch keeps the bytes of the previous point, so that must be known to be free of all erased data.
-            may_patch: previous.clean_after == last_erasure,
+            // A patch keeps the bytes of the previous point, so that must be recent, and free of all erased data.
+            may_patch: is_recent && previous.clean_after == last_erasure,
             now: id.time,
-            patch_age_ms_max: self.tier.options.patch_age_ms_max,
+            patch_age_ms_max,
             earlier_hashes: &self.hashes,
             hashes: &mut hashes,
             stop: &self.stop,
