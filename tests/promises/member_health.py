@@ -200,9 +200,14 @@ def test_a_sink_leaves_members_without_its_secret_or_its_route():
             able.run("cluster", "lead", leader)
             sql(able, f"INSERT INTO orders VALUES ({leader})")
             wait_until("the row", lambda leader=leader: target.sql(f"SELECT id FROM orders WHERE id = {leader}"))
-            assert (leader_of(cluster), sql(able, "SELECT member FROM daybook.sinks")) == (leader, [(able.node,)])
+            # The row can arrive before the sink has tried the new leader.
+            if leader != able.node:
+                wait_until("a hint", lambda leader=leader: any(f"node {leader} cannot run" in hint for hint in hints_of(cluster)))
+            wait_until("the sink on its member", lambda: sql(able, "SELECT member FROM daybook.sinks") == [(able.node,)])
+            assert leader_of(cluster) == leader
 
-        assert [hint.split(",")[0] for hint in hints_of(cluster)] == [f"node {node} cannot run 1 of the sinks" for node in (2, 3)]
+        expected = [f"node {node} cannot run 1 of the sinks" for node in (2, 3)]
+        wait_until("both hints on the new leader", lambda: [hint.split(",")[0] for hint in hints_of(cluster)] == expected)
         wait_until("a refusal", lambda: "no other member can run 1 of the sinks" in can_stop(able, able.node).stderr)
     target.drop()
 
