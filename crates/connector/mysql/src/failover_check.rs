@@ -40,6 +40,7 @@ pub(crate) struct History {
     /// distinguishes a restored server from another one with the same `server_id`.
     #[serde(skip_serializing_if = "Option::is_none")]
     first: Option<Fingerprint>,
+    /// The warning that users see after the source has continued despite a loss. It expires after some time.
     #[serde(skip_serializing_if = "Option::is_none")]
     recovery: Option<Recovery>,
 }
@@ -84,6 +85,7 @@ pub(crate) async fn resume(
     source: &DatabaseSource,
     progress: &mut MySqlProgress,
 ) -> Result<(Binlog, bool), CaptureError> {
+    // Remove the warning about an earlier loss if it has expired.
     progress.history.recovery.take_if(|recovery| recovery.warning().is_none());
     let mut lost = None;
     let mut fork = None;
@@ -184,21 +186,27 @@ impl Server {
         source: &DatabaseSource,
         first: Option<&Fingerprint>,
     ) -> Result<bool, CaptureError> {
+        // `first` is only recorded for MariaDB. The GTIDs of MySQL contain a UUID, so one common GTID is enough.
         let Some(first) = first else { return Ok(self.common != GtidSet::default()) };
         let Some(newest) = self.newest.iter().find(|newest| newest.has_origin_of(&first.gtid)) else {
-            // Any server with this id has GTIDs with it, so only those of another server show a common history.
+            // The server has nothing from the server that committed `first`. An unrelated server with the same
+            // `server_id` produces equal GTIDs by itself, so only common GTIDs with another id show a common history.
             return Ok(self.common != self.common.of_server(&self.id));
         };
+        // The server's history ends before the oldest transaction that the source has seen.
         if first.gtid.follows(newest) {
             return Ok(false);
         }
 
-        // The binlog of a replica can begin later.
+        // The server has reached the GTID of `first`, so the contents must be equal. The binlog of a replica can begin
+        // later. A transaction that cannot be read therefore does not count as a difference.
         let found = available(self.reread(connection, source, first).await)?.flatten();
         Ok(found.is_none_or(|found| found.contents == first.contents))
     }
 }
 
+/// Returns what the server has lost, or `None` if it has all captured transactions. A loss shows in one of two ways:
+/// the server does not list a captured GTID as executed, or it lists the last one for a different transaction.
 async fn find_loss(
     connection: &mut Connection,
     source: &DatabaseSource,
@@ -206,27 +214,31 @@ async fn find_loss(
 ) -> Result<Option<(LostPosition, Server)>, CaptureError> {
     // This waits briefly until the server lists all captured GTIDs. A restored server can list them for other
     // transactions, so that alone proves nothing.
-    let has_numbers = has_executed(connection, captured).await?;
+    let listed_all_in_time = has_executed(connection, captured).await?;
     let server = Server::read(connection, captured).await?;
     let lacks_gtids = server.common != *captured;
 
-    // MySQL sends a transaction before it lists it, for as long as the commit waits for a replica.
+    // While a commit waits for a replica, MySQL already sends the transaction but does not list its GTID. So for MySQL,
+    // the binlog is checked even if GTIDs are missing. For MariaDB, a missing GTID is taken as a loss at once.
     let last = history.last.as_ref().filter(|_| !lacks_gtids || connection.flavor == Flavor::MySql);
-    let has_last = match last {
+    // Whether the binlog has the last captured transaction unchanged. `None` if that was not checked, or is purged.
+    let last_matches = match last {
         Some(last) => match server.reread(connection, source, last).await {
             Err(error) if error == purged() => None,
             found => Some(available(found)?.flatten().is_some_and(|found| found.contents == last.contents)),
         },
         None => None,
     };
-    let is_listed = last.is_some_and(|last| server.executed.contains(&last.gtid));
-    let is_reused = is_listed && has_last == Some(false);
+    let is_last_listed = last.is_some_and(|last| server.executed.contains(&last.gtid));
+    let is_reused = is_last_listed && last_matches == Some(false);
     if !lacks_gtids && !is_reused {
         return Ok(None);
     }
 
     let positions = format!("it has '{}', and the source has '{captured}'", server.executed);
-    if !has_numbers && !is_listed && has_last == Some(true) {
+    // The wait has timed out and the last transaction is still not listed, but it is in the binlog. So its commit is
+    // still waiting, and nothing is lost. The source tries again later.
+    if !listed_all_in_time && !is_last_listed && last_matches == Some(true) {
         return Err(CaptureError::new(format!("a captured transaction is not visible on the server yet: {positions}"))
             .remedy("Check whether commits are waiting for a replica."));
     }
@@ -246,6 +258,7 @@ async fn find_loss(
         let cause = "the server lacks transactions that the source has captured, as after a failover or a restore";
         LostPosition::new(loss, format!("{cause} ({positions})"))
     };
+    // A replica can still receive what it lacks, so the source then waits instead of copying its tables again.
     lost.may_catch_up = !is_reused && (connection.is_read_only().await? || connection.is_replicating().await?);
     Ok(Some((lost, server)))
 }
@@ -262,6 +275,7 @@ fn recover(
     let first = progress.history.first.take().filter(|_| lost.loss != Loss::Database);
     progress.history = History { last: None, first, recovery };
     progress.captured = start;
+    // The prepared XA transactions that `open` would read again belong to the abandoned position.
     progress.reread_after = None;
     progress.tables.values_mut().for_each(|table| table.columns.renumber());
     if source.snapshot == SnapshotMode::Never {
@@ -298,6 +312,9 @@ async fn open(
         let [start] = connection.row(&format!("SELECT BINLOG_GTID_POS('{file}', 4)")).await?;
         history.first = available(read(connection, source, &parse_gtids(&start)?, None).await)?.flatten();
     }
+
+    // An XA transaction logs its rows when it is prepared, and commits later. While one is open, `reread_after` is the
+    // position before the oldest, so that its rows are read again.
     Binlog::open(connection.another(source).await?, source, reread_after.as_ref().unwrap_or(captured)).await
 }
 

@@ -309,6 +309,8 @@ impl LocalMember {
             caught_up = self.catch_up_with_leader() => caught_up?,
             () = until_readable(&local.main.shard) => {}
         }
+        // The setting `node.role` must agree with the role that the cluster has recorded for this member. That record
+        // is in the log, so it is checked only now.
         check_profile(&self.settings, &local.info(), &local.main.shard)
     }
 
@@ -327,6 +329,8 @@ impl LocalMember {
             Some(failure) if !status.caught_up => bail!("can't catch up with the leader: {failure}"),
             _ => Ok(self.cluster.local.file.update(|file| {
                 file.may_have_lost_writes = false;
+                // A removed member deletes its data and joins again only if the setting `cluster.rejoin_id` has changed
+                // since it last worked as a member. So the present value is remembered.
                 file.rejoin_id.clone_from(&self.settings.cluster.rejoin_id);
             })?),
         }
@@ -440,10 +444,12 @@ fn start_services(settings: &Settings, local: &Arc<Local>) -> (Services, Arc<Clu
             tier.run(shard.clone(), shard, main.control.clone(), main.wal.clone(), main.pins.clone(), stop)
         });
     }
+    // The members regularly compare hashes of their state, to find one whose state differs.
     services.add(DigestService { interval: Duration::from_millis(settings.cluster.compare_interval_ms) });
 
     let replace_after = Duration::from_millis(settings.cluster.replace_after_ms);
     let job_timeout = Duration::from_millis(settings.cluster.job_timeout_ms);
+    // This decides which members hold the replicas of each data shard.
     services.add(BalanceService { replace_after, job_timeout });
     let leader = services.add(MembershipService {
         member: main.member.clone(),
@@ -455,6 +461,8 @@ fn start_services(settings: &Settings, local: &Arc<Local>) -> (Services, Arc<Clu
     (services, Arc::new(Cluster { local: Arc::clone(local), leader }))
 }
 
+/// Refuses to run without fsync in a cluster with data shards, because a crash could remove entries that another log
+/// refers to. A *serving* member is exempt: it has only the log of shard 0, and never votes.
 fn require_fsync(settings: &Settings, has_data_shards: bool) -> anyhow::Result<()> {
     if has_data_shards && settings.node.role != NodeRole::Serving && settings.wal.sync != WalSync::Always {
         bail!(r#"this cluster has data shards, whose logs refer to each other; set wal.sync = "always""#);
@@ -464,6 +472,8 @@ fn require_fsync(settings: &Settings, has_data_shards: bool) -> anyhow::Result<(
 
 /// Runs the tasks of a member until one of them gives a reason to stop. The others normally never return.
 async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Ending>>) {
+    // The read-only server of `daybook restore --follow` gets its entries from the bucket. It has no leader with which
+    // it could register, and never gets an `Ending`.
     if cluster.local.main.shard.follows_bucket() {
         tokio::join!(scavenge_when_requested(&cluster.local), cluster.local.maintain_secret_keys());
         return;
@@ -471,6 +481,7 @@ async fn run_background(cluster: Arc<Cluster>, ending: watch::Sender<Option<Endi
 
     ending.send_replace(tokio::select! {
         refusal = cluster.register_until_refused() => Some(match refusal {
+            // Another running process has the identity of this member.
             ChangeError::Duplicate => Ending::Duplicate,
             _ => Ending::Removed,
         }),

@@ -3,7 +3,7 @@
 //! These rows are numbered, and are sent in batches that end at *marks*, which are LSNs. A *position* has a mark, the
 //! number of the next row as its only offset, and a `version` that increases with each commit. The target stores one
 //! with each commit (`found`), and the log learns it afterwards (`known`). The log also has the last batch, in
-//! `progress.batch`.
+//! `progress.batch`. Its `end` is its mark, and `next()` is the number of the first row after it.
 //!
 //! For example, the log knows row 100 at mark 16, and a batch with the rows 100 to 149 that ends at mark 21. If the
 //! target is at row 120, it has committed a part of that batch, and the sink continues there. If it is at row 80, it
@@ -15,7 +15,8 @@
 //! is part of the id of each row.
 //!
 //! These are methods of [`TargetWriter`] (`writer.rs`), which passes the rows of one connection to the target. `commit`
-//! stores its `position` in the target, and `save` stores its `progress` in the log.
+//! stores its `position` in the target, and `save` stores its `progress` in the log. The *epoch* numbers the
+//! connections of a sink, and the target refuses the commits of older ones.
 
 use daybook_command::SinkChange;
 use daybook_connector_api::sink::{Origin, SinkPosition};
@@ -37,6 +38,7 @@ impl TargetWriter {
     /// The log has lost entries if a restore has set `restored_ends`, or if it `is_behind` a commit in the target.
     pub async fn resume_batches(connection: Connection, input: &GrowingView) -> Result<Self, Fault> {
         let stored = connection.log.stored();
+        // `whole_rows` encodes a row that the target refuses, so that it can be parked.
         let mut writer = Self::new(connection, &stored, Input::Rows(input.whole_rows.clone()))?;
         let known = writer.progress.committed.clone();
         let stores_position = writer.connection.target.delivery().stores_position;
@@ -53,8 +55,10 @@ impl TargetWriter {
         };
 
         let known_rows = writer.next_row();
-        // No earlier connection can have sent the rows after the last batch in the log.
+        // `first_unsent` is the first row that no earlier connection can have sent. A batch is stored in the log before
+        // it is sent, so that is the row after the last batch.
         writer.first_unsent = vec![writer.progress.batch.map_or(known_rows, |batch| batch.next().max(known_rows)).0];
+        // `stored.mark` is normally the sink's last mark, but a restore moves it to the last entry that it has kept.
         let mut notices = Vec::from_iter(writer.follow_target(&found, stored.restored_ends.and(stored.mark)));
         if has_lost_entries && found.parked.latest.iter().any(|row| row.origin.offset >= known_rows) {
             notices.push(LOST_PARKED_ROWS.to_owned());
@@ -64,6 +68,8 @@ impl TargetWriter {
         position.sink = connection.sink;
         position.generation = progress.generation;
         progress.epoch = connection.epoch;
+        // Record that the target may get rows up to this mark. If a later connection finds a higher one in the target,
+        // it knows that the log has lost entries.
         progress.note_sent(position.lsn);
         progress.committed = Some(position.clone());
         // A member that computes the view again needs the offsets that its input had at this mark.
@@ -71,6 +77,7 @@ impl TargetWriter {
             progress.inputs.extend(input.input_at(position.lsn));
         }
 
+        // A row is no longer parked if the target's last commit has delivered it, or if it will be read again.
         writer.settle_parked(found.version);
         if !notices.is_empty() {
             writer.park_notice(notices.join("; "))?;
@@ -135,9 +142,9 @@ impl TargetWriter {
         }
 
         let batch = self.progress.batch.filter(|batch| batch.end > self.position.lsn);
-        let last = batch.map_or(known, |batch| batch.next());
-        let is_in_batch = found.lsn == self.position.lsn && (known..=last).contains(&next);
-        let is_at_end = batch.is_some_and(|batch| found.lsn == batch.end && next == last);
+        let row_after_batch = batch.map_or(known, |batch| batch.next());
+        let is_in_batch = found.lsn == self.position.lsn && (known..=row_after_batch).contains(&next);
+        let is_at_end = batch.is_some_and(|batch| found.lsn == batch.end && next == row_after_batch);
         self.position.version = found.version;
         if is_in_batch || is_at_end {
             self.position.lsn = found.lsn;
@@ -149,7 +156,9 @@ impl TargetWriter {
         // can repeat unless that mark is exactly where the restored log ends.
         let marks = [restored_at, batch.map(|batch| batch.end)].into_iter().flatten();
         self.position.lsn = marks.filter(|mark| *mark <= found.lsn).fold(self.position.lsn, Lsn::max);
-        self.position.offsets = vec![last.0];
+        // The numbering continues after the last batch even if the mark stays before it. The rows of that batch are
+        // then sent again with new numbers.
+        self.position.offsets = vec![row_after_batch.0];
         self.progress.batch = None;
         (Some(self.position.lsn) != restored_at).then(|| REPEATED_ROWS.to_owned())
     }
