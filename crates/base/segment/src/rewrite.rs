@@ -366,7 +366,7 @@ enum BatchRemainder {
 #[derive(Default)]
 struct RewriteEstimate {
     bytes: u64,
-    /// Whether a record is removed, or a batch by merging it.
+    /// Whether a record is removed or changed, or a batch is merged with the previous one.
     has_removed: bool,
     merges: bool,
     is_previous_mergeable: bool,

@@ -1,4 +1,5 @@
-//! The trait through which all code reads the time, and the system's implementation of it.
+//! A replaceable source of the time, and the system's implementation of it. Code that reads `SystemTime` directly, as
+//! for statistics of sessions, is not affected by a replacement.
 //!
 //! Tests and simulations pass a clock of their own, so that they can make it jump or stop. The trait separates the time
 //! of day, which an operator can set wrongly, from the elapsed time, which cannot be set.

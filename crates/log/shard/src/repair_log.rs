@@ -35,8 +35,8 @@ impl Storage {
         let checkpoint = Self::checkpoint_id(kv)?;
         let check_continuity = |purged| Self::check_continuity(checkpoint.map(|(_, lsn)| lsn), purged);
         let witness = Witness::open(Arc::clone(disk), Self::witness_path(dir))?;
-        // The witness is a small file with the last acknowledged entry. A member has one only while there is another
-        // voter.
+        // The witness is a small file with the last acknowledged entry. A member has one while there is another
+        // voter, while it joins, and while its log is marked as incomplete. All three count as having another voter.
         let has_other_voter = witness.get().is_some();
 
         let damage = match open() {

@@ -2,7 +2,8 @@
 //!
 //! Each member regularly reports facts that are not in the log, such as the state of its views and the progress of
 //! erasures. Members can run different releases, so the messages are defined separately, in `proto/peer.proto`. A new
-//! field must be added there and to both directions here.
+//! field must be added there, and to its encoder and its decoder. All decoders are here. The report itself is filled in
+//! elsewhere: in `node_report.rs`, `replica_reports.rs` and `reports.rs`.
 //!
 //! An *erasure* removes the data of a person, and a *location* (or *place*) is somewhere that stores such data, like a
 //! table or a sink. An *ability* says whether the member could run some work, such as a source. A *scavenge* removes

@@ -98,8 +98,8 @@ impl Sasl {
         end.saturating_duration_since(Instant::now()).as_millis().clamp(1, i32::MAX as u128) as i64
     }
 
-    /// Starts an exchange with the mechanism of this name. With `is_bare`, its messages have no request header, as
-    /// after version 0 of SaslHandshake.
+    /// Starts an exchange with the mechanism of this name. With `is_bare`, its messages have no request header. That
+    /// is the case if the SaslHandshake request had version 0.
     pub fn begin(&mut self, name: &str, is_bare: bool) -> Result<(), SaslError> {
         if self.pending.is_some() {
             return Err(SaslError::IllegalState);

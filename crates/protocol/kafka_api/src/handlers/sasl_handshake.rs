@@ -12,7 +12,8 @@ pub(crate) fn handle(
     version: i16,
     request: &SaslHandshakeRequest,
 ) -> (SaslHandshakeResponse, Option<SaslError>) {
-    // After version 0, SASL messages are sent without the SaslAuthenticate request around them (KIP-152).
+    // If the handshake has version 0, the client then sends its SASL messages without the SaslAuthenticate request
+    // around them (KIP-152).
     let error = sasl.begin(&request.mechanism, version == 0).err();
     let response = SaslHandshakeResponse::default()
         .with_error_code(error_code::code(error.as_ref().map(error_code::of_sasl)))
