@@ -216,7 +216,7 @@ fn target(words: &mut TokenCursor<'_>, privileges: &[String], revokes: bool) -> 
     let identifiers = |words: &mut TokenCursor<'_>| list(words, |words| words.identifier());
     let objects = |class| Objects::new(class, privileges);
 
-    if words.accept(&["CLUSTER"]) {
+    if accept_cluster(words, privileges) {
         return rules(privileges, ResourceType::Cluster, PatternType::Literal, vec![Resource::CLUSTER.name.to_owned()]);
     }
     if accept_type(words, &["FUNCTION"]) || accept_type(words, &["ROUTINE"]) {
@@ -286,9 +286,26 @@ fn language(name: &str, privileges: &[String]) -> Result<GrantTarget, SqlError> 
     rules(&["create".to_owned()], ResourceType::View, PatternType::Literal, names)
 }
 
-/// A table can have one of these words as its name.
+/// Consumes the keywords of a resource type. A table or its schema can have the same name, as in `ON category TO bob`
+/// or `ON subject.grades`. So the first word is a keyword only if it is not followed by TO, FROM, a comma or a period.
 fn accept_type(words: &mut TokenCursor<'_>, keywords: &[&str]) -> bool {
-    !["TO", "FROM"].iter().any(|next| words.sees(&[keywords[0], next])) && words.accept(keywords)
+    let is_name =
+        is_before_comma_or_period(words) || ["TO", "FROM"].iter().any(|next| words.sees(&[keywords[0], next]));
+    !is_name && words.accept(keywords)
+}
+
+/// Consumes CLUSTER, unless the word must be the name of a table or a schema. The cluster has no name after its
+/// keyword, so `ALL ON cluster TO bob` can mean both. The session refuses such a statement if the table exists.
+fn accept_cluster(words: &mut TokenCursor<'_>, privileges: &[String]) -> bool {
+    let is_of_table = |word: &String| {
+        word.parse::<Privilege>().is_ok_and(|privilege| ObjectClass::Relation.privileges().contains(&privilege))
+    };
+    !is_before_comma_or_period(words) && !privileges.iter().any(is_of_table) && words.accept(&["CLUSTER"])
+}
+
+/// Whether a comma or a period follows the next word.
+fn is_before_comma_or_period(words: &TokenCursor<'_>) -> bool {
+    words.remaining().get(1).is_some_and(|word| matches!(word.token, Token::Comma | Token::Period))
 }
 
 fn rules(

@@ -16,7 +16,7 @@ pub(super) mod objects;
 
 use std::collections::BTreeSet;
 
-use daybook_auth::{Acl, ChangeError, Operation, Permission, Resource};
+use daybook_auth::{Acl, ChangeError, Operation, Permission, Resource, ResourceType};
 use daybook_query::SqlError;
 use daybook_statement::{AclStatement, Grant, GrantTarget, Rules};
 use daybook_text::sqlstate;
@@ -58,6 +58,9 @@ pub(crate) async fn execute_grant(session: &mut SessionState, grant: &Grant) -> 
         }
         GrantTarget::Rules(rules) => {
             session.privileges.authorize(Operation::Alter, Resource::CLUSTER)?;
+            if rules.resource_type == ResourceType::Cluster {
+                refuse_ambiguous_cluster(session, revokes)?;
+            }
             let change = RuleChange { revokes, rules: resolved_rules(&session.shared, rules, revokes)?, users };
             change_access(session, tag, vec![AccessChange::Rules(change)]).await?
         }
@@ -186,6 +189,19 @@ async fn run_change(session: &mut SessionState, change: AccessChange) -> Result<
         }
         AccessChange::Delete(name) => identity.delete_user(&name).await.map(|()| None),
     }
+}
+
+/// If the search path has a table or a view named `cluster`, a user of PostgreSQL means that one by `ON cluster`.
+/// Rights on the cluster reach all data, so they must not be changed by mistake.
+fn refuse_ambiguous_cluster(session: &SessionState, revokes: bool) -> Result<(), SqlError> {
+    let name = session.resolver().search_path().resolve(None, "cluster");
+    if session.definitions().get(&name).is_none() {
+        return Ok(());
+    }
+    let message = format!("ON CLUSTER is ambiguous, because relation \"{name}\" exists");
+    let statement = if revokes { "DROP ACL" } else { "CREATE ACL" };
+    let hint = format!("for the relation, write ON TABLE cluster; for the cluster, use {statement}");
+    Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message).with_hint(hint))
 }
 
 /// Returns `rules` with the stored forms of their names. For REVOKE, it also keeps the written forms, with which a rule

@@ -139,6 +139,50 @@ async fn each_statement_needs_exactly_its_privileges() {
 }
 
 #[tokio::test]
+async fn a_table_or_a_schema_can_have_the_name_of_a_resource_type() {
+    let (node, _, mut admin) = secured().await;
+    let keywords = "category subject topic sink secret view prefix function routine schema connection language \
+                    database sequence cluster";
+    for name in keywords.split(' ') {
+        admin.done(&format!("CREATE VIEW \"{name}\" AS SELECT id FROM orders")).await;
+        admin.done(&format!("CREATE SCHEMA \"{name}\"")).await;
+        admin.done(&format!("CREATE VIEW \"{name}\".grades AS SELECT id FROM orders")).await;
+        admin.done(&format!("GRANT USAGE ON SCHEMA \"{name}\" TO bob")).await;
+
+        for (target, relation) in [
+            (name.to_owned(), format!("\"{name}\"")),
+            (format!("{name}, large"), format!("\"{name}\"")),
+            (format!("{name}.grades"), format!("\"{name}\".grades")),
+        ] {
+            let select = format!("SELECT id FROM {relation}");
+            admin.done(&format!("GRANT SELECT ON {target} TO bob")).await;
+            assert_eq!(outcome(user(&node, "bob"), &select).await, "ok", "{target}");
+            admin.done(&format!("REVOKE SELECT ON {target} FROM bob")).await;
+            assert_eq!(outcome(user(&node, "bob"), &select).await, "42501", "{target}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn on_cluster_is_refused_while_it_can_mean_a_table() {
+    let (node, _, mut admin) = secured().await;
+    admin.done("CREATE TABLE cluster (id int PRIMARY KEY)").await;
+    for statement in ["GRANT ALL ON cluster TO bob", "GRANT ALTER ON cluster TO bob", "REVOKE ALL ON cluster FROM bob"]
+    {
+        assert_eq!(admin.rows_or_done(statement).await.err().map(|error| error.sqlstate), Some("0LP01"), "{statement}");
+    }
+
+    admin.done("GRANT ALL ON TABLE cluster TO bob").await;
+    assert_eq!(outcome(user(&node, "bob"), "SELECT id FROM cluster").await, "ok");
+    assert_eq!(outcome(user(&node, "bob"), "GRANT SELECT ON spend TO other").await, "42501");
+    admin.done("CREATE ACL ALLOW ALL ON CLUSTER TO bob").await;
+
+    // A table outside the search path is not meant.
+    admin.done("SET search_path = pg_catalog").await;
+    admin.done("REVOKE ALL ON CLUSTER FROM bob").await;
+}
+
+#[tokio::test]
 async fn catalogs_and_errors_reveal_no_names() {
     let (node, topic, mut admin) = secured().await;
     node.append(topic, "nine", Some(r#"{"id": "invalid"}"#)).await;
