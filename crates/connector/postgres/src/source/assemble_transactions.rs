@@ -277,7 +277,7 @@ impl Assembly {
         // Below, the `key_type` `'O'` means that the message declares its old row as whole.
         let is_taken = self.take_for_parents(&mut change, lsn)?;
         if let M::Insert { relation_id, .. } | M::Update { relation_id, .. } | M::Delete { relation_id, .. } = *change {
-            self.stop_if_partition_is_excluded(relation_id)?;
+            self.withhold_excluded_partition(relation_id)?;
         }
         match *change {
             _ if is_taken => {}

@@ -139,7 +139,7 @@ pub(crate) fn keep_up(
 
     let families = take_families(source, &mut tables, &entries, &mut obstacles, wanted);
     warnings.extend(families.values().filter_map(|family| family.warning.clone()));
-    warnings.extend(missing(connection, source, &tables)?);
+    warnings.extend(missing(source, &tables));
     let with_rows = tables.values().filter(|table| !is_outbox(source, table));
     warnings.extend(with_rows.clone().filter_map(|table| table.identity_warning(source)));
     warnings.extend(with_rows.filter(|table| table.columns.is_empty()).map(|table| {
@@ -297,42 +297,13 @@ fn schema_entry(connection: &Connection) -> &'static str {
 }
 
 /// Tables that the source names and the database doesn't have.
-fn missing(
-    connection: &mut Connection,
-    source: &DatabaseSource,
-    tables: &BTreeMap<u32, CatalogTable>,
-) -> Result<Vec<String>, CaptureError> {
+fn missing(source: &DatabaseSource, tables: &BTreeMap<u32, CatalogTable>) -> Vec<String> {
     let named = source.tables.iter().filter_map(TableSelection::name);
     let named = named.chain(source.outbox.as_ref().map(|outbox| outbox.table.clone()));
     let mut existing = BTreeSet::from_iter(tables.values().map(|table| &table.name));
     existing.extend(tables.values().filter_map(|table| source.selected_as(&table.name)));
-    let missing = Vec::from_iter(named.filter(|name| !existing.contains(name)));
-
-    let partitions = if missing.is_empty() { Vec::new() } else { named_partitions(connection, source)? };
-    let missing = missing.iter().filter(|name| !partitions.contains(name));
-    Ok(missing.map(|name| format!("{name} does not exist; it will be captured as soon as it is created")).collect())
-}
-
-/// The partitions of captured tables that the option `tables` names without a condition. A partition gets no topic of
-/// its own, so its name only overrides `exclude_tables`.
-pub(crate) fn named_partitions(
-    connection: &mut Connection,
-    source: &DatabaseSource,
-) -> Result<Vec<TableName>, CaptureError> {
-    let rows = connection.rows(
-        "SELECT n.nspname, c.relname, rn.nspname, r.relname
-         FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-         JOIN pg_catalog.pg_class r ON r.oid = pg_catalog.pg_partition_root(c.oid)::oid
-         JOIN pg_catalog.pg_namespace rn ON rn.oid = r.relnamespace WHERE c.relispartition AND c.relkind IN ('r', 'p')",
-    )?;
-    let named = rows.iter().filter_map(|row| {
-        let [Some(schema), Some(table), Some(root_schema), Some(root)] = &row[..] else { return None };
-        let name = TableName { schema: schema.clone(), table: table.clone() };
-        let root = TableName { schema: root_schema.clone(), table: root.clone() };
-        let is_named = source.names(&name) && source.selection(&name)?.filter.is_none();
-        (is_named && (source.takes(&root) || source.is_outbox(&root))).then_some(name)
-    });
-    Ok(named.collect())
+    let missing = named.filter(|name| !existing.contains(name));
+    missing.map(|name| format!("{name} does not exist; it will be captured as soon as it is created")).collect()
 }
 
 /// Maps the oid of each table in a user's publication to the oid that includes it: its own entry, its schema's entry,

@@ -17,8 +17,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use daybook_connector_statements::source::{
-    DatabaseSource, Omission, OmittedPart, SnapshotMode, SourceColumn, TableOutline, UpstreamTable, check_selection,
-    quote_identifier,
+    DatabaseSource, Omission, OmittedPart, SnapshotMode, SourceColumn, UpstreamTable, check_selection, quote_identifier,
 };
 use daybook_database::Shape;
 
@@ -51,10 +50,7 @@ pub fn examine(source: &DatabaseSource, is_new: bool) -> Result<Examined, Captur
 
     let mut tables = catalog::tables(connection)?;
     let source = &with_skipped_tables(connection, source)?;
-    let mut outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
-    // The outline of a partition has no columns, so a mask or a column list for it is refused.
-    let partitions = publication::named_partitions(connection, source)?;
-    outlines.extend(partitions.into_iter().map(|name| TableOutline { name, columns: Vec::new(), key: Vec::new() }));
+    let outlines = Vec::from_iter(tables.values().map(CatalogTable::outline));
     if let Err(error) = check_selection(source, &outlines, is_new) {
         // The outlines have no generated columns, so that error would say that such a column does not exist.
         tables.values().try_for_each(|table| generated_columns::check_options(source, table))?;

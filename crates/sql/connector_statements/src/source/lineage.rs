@@ -28,7 +28,7 @@ mod statements;
 mod table_names;
 mod treatment;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +58,10 @@ pub struct Lineage {
     followed: Vec<Followed>,
     #[serde(skip_serializing_if = "is_default")]
     row_rules: RowRules,
+    /// For the id of each captured table that has an excluded partition or child, the name of one of these. Each read
+    /// of the catalog finds them again, so they are not stored.
+    #[serde(skip)]
+    excluded_members: BTreeMap<u32, TableName>,
     /// Captured tables of which a migration tool has made a copy, such as `_users_new`. When that copy takes the name
     /// of the table, it does not count as a new table.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -14,10 +14,11 @@
 //! treatments, and the result is kept in `described` for the changes that follow.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::sync::Arc;
 
 use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, SnapshotMode, TableName, Treatment};
-use daybook_database::{ColumnOf, Obstacles, TableEncoding, fingerprint};
+use daybook_database::{ColumnOf, Obstacles, TableEncoding, can_stop_alone, fingerprint};
 
 use super::Assembly;
 use crate::source::catalog::CatalogTable;
@@ -111,6 +112,12 @@ impl Assembly {
 
     /// The name under which the changes of a table are captured, or `None` if they are not.
     pub(super) fn captured_name(&self, oid: u32, streamed: TableName) -> Option<TableName> {
+        // A table that was filled under an excluded name, and is a partition now, reaches only the topic of its root.
+        let is_partition = self.withholding.tables.get(&oid).is_some_and(|table| !table.can_be_captured);
+        if is_partition && self.source.excludes(&streamed) {
+            return None;
+        }
+
         let name = self.progress.name_of_changes(&self.source, &self.withholding.tables, oid, streamed);
         name.filter(|name| self.source.takes(name) || self.source.is_outbox(name))
     }
@@ -199,20 +206,37 @@ impl Assembly {
         self.stop_table(table.oid, error)
     }
 
-    /// Call it before each change of `root`. The stream reports the change of a partition as one of its root, but
-    /// describes the partition directly before its first change. The catalog does not suffice, because an excluded
-    /// partition can have been detached or dropped since.
-    pub(super) fn stop_if_partition_is_excluded(&mut self, root: u32) -> Result<(), CaptureError> {
+    /// Keeps the changes of an excluded partition out of the topic of its `root`. Call it before each change of a table.
+    ///
+    /// The stream reports the change of a partition as one of its root, but describes the partition directly before its
+    /// first change. The catalog does not suffice, because the partition can have been detached or renamed since. So
+    /// the changes of the root are left to a comparison, which reads the partitions that it has by then.
+    pub(super) fn withhold_excluded_partition(&mut self, root: u32) -> Result<(), CaptureError> {
         let Some(oid) = self.last_described.filter(|oid| *oid != root) else { return Ok(()) };
         let parent = self.tables.get(&root).filter(|table| table.is_partitioned && !self.is_stopped(root));
         let (Some(parent), Some(partition)) = (parent, self.children.last_description(oid)) else { return Ok(()) };
 
-        let is_allowed = self.observed_name(oid).is_some_and(|name| self.source.names(&name));
-        if is_allowed || !self.source.excludes_member(&parent.name, &partition.name) {
+        // The stream names only the partition that has the row, so an excluded table above it shows only in the catalog.
+        let tables = &self.withholding.tables;
+        let upwards = successors(tables.get(&oid), |table| tables.get(table.facts.parents.first()?));
+        let present = Vec::from_iter(upwards.map(|table| &table.facts));
+        let is_excluded = present.iter().any(|table| self.source.excludes_member(&parent.name, &table.name));
+        let was_excluded = self.source.excludes_member(&parent.name, &partition.name);
+
+        if can_stop_alone(&self.source, &parent.name, true) {
+            if was_excluded || is_excluded {
+                self.progress.compare(root, ComparisonReason::Partitions);
+                self.is_catalog_stale = true;
+            }
             return Ok(());
         }
-        let error = self.source.excluded_member_error(&parent.name, &partition.name);
-        self.stop_table(root, error.into())
+
+        // No comparison can replace the changes, so they are published only if the partition has left the exclusion.
+        let is_released = !is_excluded && present.iter().any(|table| table.id == root);
+        if was_excluded && !is_released {
+            return Err(self.source.excluded_member_error(&parent.name, &partition.name).into());
+        }
+        Ok(())
     }
 
     /// Why the table must stay stopped: its user lacks a grant, or it is unclear what may be published.

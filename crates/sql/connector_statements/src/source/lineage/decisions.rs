@@ -24,7 +24,7 @@ impl Lineage {
         self.of(id, table).any(Followed::waits)
             || self.row_rules.was_excluded(id, table)
             || self.row_rules.bypassed_condition(id).is_some()
-            || self.row_rules.excluded_member(id).is_some()
+            || self.excluded_members.contains_key(&id)
     }
 
     /// Whether the source has applied this mask. The column can have been renamed or dropped since. An entry is for
@@ -126,7 +126,7 @@ impl DatabaseSource {
             return Some(SqlError::invalid_parameter(what).with_hint(hint));
         }
 
-        if let Some(member) = self.lineage.row_rules.excluded_member(table.id) {
+        if let Some(member) = self.lineage.excluded_members.get(&table.id) {
             return Some(self.excluded_member_error(name, member));
         }
 
@@ -173,9 +173,8 @@ impl DatabaseSource {
     pub fn excluded_member_error(&self, parent: &TableName, member: &TableName) -> SqlError {
         let what = format!("{parent} waits for a decision: it contains the rows of the excluded table {member}");
         SqlError::invalid_parameter(what).with_hint(format!(
-            "To keep these rows hidden, detach {member} in the database, or exclude {parent} too. To publish them, change \
-             exclude_tables so that it does not apply to {member}, or override a pattern: ALTER SOURCE {} ADD TABLE {member};",
-            quoted(&self.name)
+            "To keep these rows hidden, detach {member} in the database. To publish them, rename it there so that \
+             exclude_tables does not match it, or change that option. {parent} then continues by itself."
         ))
     }
 

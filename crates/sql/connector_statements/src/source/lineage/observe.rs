@@ -44,6 +44,7 @@ impl Lineage {
         // The other parts of the lineage follow: the row conditions and exclusions, the suspected copies, and the topic
         // of each table.
         self.row_rules.observe(source, &catalog);
+        self.excluded_members = source.excluded_members(&catalog);
         self.find_suspects(source, tables);
         self.forget_oldest();
         self.names.observe(tables);

@@ -9,7 +9,9 @@
 //!
 //! If a table with a condition is attached to a parent, its rows appear in that parent too. The condition could remove the
 //! other rows of the parent, so a parent without a condition of its own waits for a decision. Likewise, a captured
-//! table waits while an excluded table is its partition or child, or after the two have exchanged rows in MySQL.
+//! table waits after it has exchanged rows with an excluded table in MySQL, and while an exclusion matches the present
+//! name of its partition or child. To rename an excluded table and to attach it to a captured one are two deliberate
+//! acts, so together they end its exclusion.
 //!
 //! `RowRules` is stored with the position of the source. PostgreSQL has ids for its tables, so its rules follow each
 //! read of the catalog (`observe`). MySQL has none, so its rules follow the statements that change names (`apply`), and
@@ -22,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Catalog;
 use super::condition_columns::BoundCondition;
-use super::{NameChange, REMEMBERED_MAX, is_default};
+use super::{NameChange, REMEMBERED_MAX, TableFacts, is_default};
 use crate::source::exclude_tables::Exclusion;
 use crate::source::scratch_tables::is_scratch;
 use crate::source::{DatabaseSource, TableName};
@@ -50,10 +52,6 @@ struct FollowedRule {
     /// For a condition, the captured tables without a condition that contain one of `ids` as a partition or a child.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     open_parents: BTreeSet<u32>,
-    /// For an exclusion, the id of each captured table that has one of `ids` as a partition or a child, and the name of
-    /// that partition or child.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    contained_in: Vec<(u32, TableName)>,
     /// The other names that the tables of the rule have or had. The oldest is first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Alias>,
@@ -104,13 +102,34 @@ impl DatabaseSource {
 
     /// Whether `exclude_tables` hides the rows of a partition of `parent`, while that partition has the name `member`.
     pub fn excludes_member(&self, parent: &TableName, member: &TableName) -> bool {
-        let mut rules = self.lineage.row_rules.0.iter().filter(|entry| entry.rule.excludes_members_of(parent));
-        rules.any(|entry| entry.applies_to_name(self, member))
+        // If a pattern matches `parent` itself, the user has overridden it for that table, which includes its members.
+        let applies = |exclusion: &Exclusion| exclusion.matches(member) && !exclusion.matches(parent);
+        self.excluded.iter().any(applies) && !self.names(member) && !is_scratch(member)
+    }
+
+    /// For the id of each captured table that has an excluded partition or child, the name of one of these.
+    pub(super) fn excluded_members(&self, catalog: &Catalog<'_>) -> BTreeMap<u32, TableName> {
+        let mut found = BTreeMap::new();
+        for member in catalog.by_id.values().filter(|table| self.excludes(&table.name)) {
+            for parent in self.captured_ancestors(catalog, member.id) {
+                if self.excludes_member(&parent.name, &member.name) {
+                    found.entry(parent.id).or_insert_with(|| member.name.clone());
+                }
+            }
+        }
+        found
     }
 
     /// Whether the option `exclude_tables` has any pattern.
     pub fn has_exclusions(&self) -> bool {
         !self.excluded.is_empty()
+    }
+
+    /// The tables that publish the rows of the partition or child `id`. The outbox, a table whose rows the source
+    /// publishes as events, counts as captured.
+    fn captured_ancestors<'a>(&self, catalog: &Catalog<'a>, id: u32) -> Vec<&'a TableFacts> {
+        let ancestors = catalog.ancestors(id).into_iter().filter_map(|id| catalog.by_id.get(&id).copied());
+        ancestors.filter(|table| table.is_selected || self.is_outbox(&table.name)).collect()
     }
 
     /// The condition that the option `tables` has for exactly this name.
@@ -131,12 +150,6 @@ impl RowRules {
             Rule::Condition(origin) if entry.open_parents.contains(&id) => Some(origin),
             _ => None,
         })
-    }
-
-    /// An excluded partition or child whose rows the table `id` would publish.
-    pub fn excluded_member(&self, id: u32) -> Option<&TableName> {
-        let mut contained = self.0.iter().flat_map(|entry| &entry.contained_in);
-        contained.find(|(parent, _)| *parent == id).map(|(_, member)| member)
     }
 
     /// Whether the condition for `origin` has followed a table to another name.
@@ -170,7 +183,6 @@ impl RowRules {
             entry.follow_ids(source, catalog);
             entry.follow_names(source, catalog);
             entry.follow_columns(source, catalog);
-            entry.find_containing_tables(source, catalog);
             entry.forget_oldest();
         }
         self.find_open_parents(catalog);
@@ -202,7 +214,6 @@ impl RowRules {
             entry.ids.clear();
             entry.members.clear();
             entry.open_parents.clear();
-            entry.contained_in.clear();
             entry.bound.iter_mut().for_each(|bound| bound.id = 0);
             entry.aliases.iter_mut().for_each(|alias| alias.id = 0);
         }
@@ -225,7 +236,6 @@ impl RowRules {
                     ids: BTreeSet::new(),
                     members: BTreeSet::new(),
                     open_parents: BTreeSet::new(),
-                    contained_in: Vec::new(),
                     aliases: Vec::new(),
                     bound: Vec::new(),
                 });
@@ -243,12 +253,6 @@ impl Rule {
             // The temporary table of a migration tool replaces its original, which can be a captured table.
             Self::Exclusion(exclusion) => exclusion.matches(table) && !source.names(table) && !is_scratch(table),
         }
-    }
-
-    /// Whether this is an exclusion that also applies to the partitions and children of the captured table `parent`. If
-    /// its pattern matches `parent` itself, the user has overridden it for that table, which includes these.
-    fn excludes_members_of(&self, parent: &TableName) -> bool {
-        matches!(self, Self::Exclusion(exclusion) if !exclusion.matches(parent))
     }
 
     /// Whether the user has chosen to capture a table with this name, even if it was excluded before.
@@ -287,9 +291,30 @@ impl FollowedRule {
         // A partition that was detached since the last call still has the hidden rows, so it gets the rule itself.
         self.ids.extend(self.members.difference(&attached));
         self.ids.retain(|id| catalog.by_id.get(id).is_some_and(|table| !self.rule.is_overridden(source, &table.name)));
+        self.release_attached(source, catalog);
 
         self.members = descendants(&self.ids);
         self.members.retain(|id| catalog.by_id.get(id).is_some_and(|table| !table.is_selected));
+    }
+
+    /// Ends an exclusion for each table that has left it by name, and is a partition or a child of a captured table.
+    /// Its rows are published from now on, so it does not wait for a decision when it is detached again.
+    fn release_attached(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
+        if !matches!(self.rule, Rule::Exclusion(_)) {
+            return;
+        }
+
+        let is_released = |table: &&TableFacts| {
+            !self.rule.matches(source, &table.name)
+                && !source.captured_ancestors(catalog, table.id).is_empty()
+                && catalog.ancestors(table.id).is_disjoint(&self.ids)
+        };
+        let tables = self.ids.iter().filter_map(|id| catalog.by_id.get(id).copied());
+        let released = Vec::from_iter(tables.filter(is_released));
+        for table in released {
+            self.ids.remove(&table.id);
+            self.aliases.retain(|alias| alias.name != table.name);
+        }
     }
 
     /// Marks all aliases as gone, and then records the present names of the tables of the rule again.
@@ -326,20 +351,6 @@ impl FollowedRule {
         if !existing.is_empty() {
             self.bound = existing;
         }
-    }
-
-    /// Updates `contained_in`. The outbox, a table whose rows the source publishes as events, counts as captured.
-    fn find_containing_tables(&mut self, source: &DatabaseSource, catalog: &Catalog<'_>) {
-        let mut found = BTreeMap::new();
-        for member in self.ids.iter().filter_map(|id| catalog.by_id.get(id)) {
-            for parent in catalog.ancestors(member.id).iter().filter_map(|id| catalog.by_id.get(id)) {
-                let is_captured = parent.is_selected || source.is_outbox(&parent.name);
-                if is_captured && self.rule.excludes_members_of(&parent.name) {
-                    found.entry(parent.id).or_insert_with(|| member.name.clone());
-                }
-            }
-        }
-        self.contained_in = Vec::from_iter(found);
     }
 
     fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {

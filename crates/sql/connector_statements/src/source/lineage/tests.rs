@@ -79,7 +79,8 @@ impl Capture {
         lineage.observe(&self.source, &tables, true);
 
         let stored = format!("{}\n{{\"lsn\":1}}", serde_json::json!({ "lineage": lineage }));
-        self.source.lineage = Lineage::of_progress(stored.as_bytes());
+        let excluded_members = lineage.excluded_members.clone();
+        self.source.lineage = Lineage { excluded_members, ..Lineage::of_progress(stored.as_bytes()) };
         assert_eq!(self.source.lineage, lineage);
         self.tables = tables;
     }
@@ -346,8 +347,14 @@ fn a_table_waits_while_it_contains_an_excluded_one() {
     let mut capture = Capture::new("tables = '*.*', exclude_tables = '*.tmp_*'", attached("tmp_a"));
     capture.expect(attached("tmp_a"), &["stopped", "stopped", "id"]);
     capture.expect(apart.clone(), &["id", "id", "id"]);
-    capture.expect(attached("month"), &["stopped", "stopped", "stopped"]);
-    capture.alter("ALTER SOURCE s ADD TABLE month");
+
+    // A new name alone does not end the exclusion. Together with a captured parent it does, also after a later detach.
+    let renamed = [&apart[..2], &[table(3, "month", "id")]].concat();
+    capture.expect(renamed.clone(), &["id", "id", "stopped"]);
+    capture.expect(attached("month"), &["id", "id", "id"]);
+    capture.expect(renamed, &["id", "id", "id"]);
+
+    capture.expect(attached("tmp_a"), &["stopped", "stopped", "id"]);
     capture.expect(attached("month"), &["id", "id", "id"]);
 
     // The name of the parent overrides the pattern for its partitions too.

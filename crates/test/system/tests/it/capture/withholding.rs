@@ -136,7 +136,50 @@ async fn a_table_stops_while_it_contains_an_excluded_one() {
 
     rows(&pair.there, "UPDATE tmp_two SET note = 'c'").await;
     assert_nothing_is_revealed(&pair).await;
-    rows(&pair.here, "ALTER SOURCE shop ADD TABLE tmp_two").await;
+    rows(&pair.there, "ALTER TABLE tmp_two RENAME TO two").await;
     pair.agree("SELECT * FROM pay").await;
     pair.expect(STOPPED, NONE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_excluded_table_that_is_renamed_and_attached_is_captured() {
+    let setup = "CREATE TABLE orders (id int PRIMARY KEY, note text) PARTITION BY LIST (id);
+        CREATE TABLE orders_0 PARTITION OF orders FOR VALUES IN (0); INSERT INTO orders VALUES (0, 'a')";
+    let pair = Pair::start(setup, ", tables = '*.*', exclude_tables = 'public.staging'").await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    let load = |month: u32| {
+        format!(
+            "CREATE TABLE staging (id int CONSTRAINT key_{month} PRIMARY KEY, note text);
+             INSERT INTO staging VALUES ({month}, 'hidden')"
+        )
+    };
+    let clean = "UPDATE staging SET note = 'b'";
+    let rename = |month: u32| format!("ALTER TABLE staging RENAME TO orders_{month}");
+    let attach =
+        |table: &str, month: u32| format!("ALTER TABLE orders ATTACH PARTITION {table} FOR VALUES IN ({month})");
+
+    // The source sees the table between the rename and the attachment.
+    rows(&pair.there, &format!("{}; {clean}", load(1))).await;
+    pair.change("UPDATE orders SET note = 'c'").await;
+    pair.change(&rename(1)).await;
+    rows(&pair.there, &attach("orders_1", 1)).await;
+    pair.agree("SELECT * FROM orders").await;
+
+    // The source is behind, and the stream has changes under the excluded name.
+    rows(&pair.here, "ALTER SOURCE shop PAUSE").await;
+    pair.expect("SELECT state FROM daybook.sources", &["paused"]).await;
+    for statement in
+        [load(2), attach("staging", 2), "UPDATE staging SET note = 'hidden too'".into(), clean.into(), rename(2)]
+    {
+        rows(&pair.there, &statement).await;
+    }
+    rows(&pair.here, "ALTER SOURCE shop RESUME").await;
+    pair.agree("SELECT * FROM orders").await;
+
+    // One transaction loads the next month, and detaches the first one for retention.
+    let retention = "ALTER TABLE orders DETACH PARTITION orders_1";
+    pair.change(&format!("{}; {clean}; {}; {}; {retention}", load(3), rename(3), attach("orders_3", 3))).await;
+    pair.agree("SELECT * FROM orders").await;
+    pair.expect(STOPPED, NONE).await;
+    assert_nothing_is_revealed(&pair).await;
 }
