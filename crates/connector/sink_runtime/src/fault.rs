@@ -22,7 +22,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_view::{OwnerVerdict, SnapshotError};
 
 pub(crate) const INCOMPLETE: &str =
-    "a source has not copied all rows of the input yet; daybook.source_tables shows its progress";
+    "a source is copying or has stopped a table of the input; daybook.source_tables shows the progress or the reason";
 
 #[derive(Debug)]
 pub(crate) enum Fault {
