@@ -113,10 +113,19 @@ impl SourceContext {
         self.store.shard()
     }
 
-    /// The options of a source that reads a database, with the lineage of its stored progress.
+    /// The options of a source that reads a database, with the lineage of its stored progress, and the tables of its
+    /// stored definition.
     pub fn database(&self) -> Result<DatabaseSource, CaptureError> {
         let lineage = Lineage::of_progress(&self.shard().source_progress(&self.source.name).body);
-        Ok(DatabaseSource::of(&self.source)?.with_lineage(lineage))
+        let mut source = DatabaseSource::of(&self.source)?.with_lineage(lineage);
+        source.stored_tables = self.stored_database().map(|stored| stored.tables).unwrap_or_default();
+        Ok(source)
+    }
+
+    /// The definition in the log. It differs from `source` while a statement that alters the source is checked.
+    fn stored_database(&self) -> Option<DatabaseSource> {
+        let stored = self.shard().definitions().get(&self.source.name).cloned()?;
+        DatabaseSource::of(&SourceDefinition::parse(&stored.text, &[self.source.kind]).ok()?).ok()
     }
 
     /// The stored progress, after all steps that an earlier connection has proposed.

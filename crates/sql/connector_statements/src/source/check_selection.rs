@@ -1,9 +1,9 @@
 //! Checks the options of a database source against the tables that the database really has.
 //!
 //! The option `tables` selects what is captured, and `mask` names columns whose values must not be published. A
-//! misspelled name would silently capture nothing, or publish a column that the user meant to hide. So a name that
-//! matches nothing is refused. The connectors for PostgreSQL and MySQL both call [`check_selection`] with the names
-//! from their catalogs.
+//! misspelled name would silently capture nothing, or publish a column that the user meant to hide. So a new name
+//! that matches nothing is refused. The connectors for PostgreSQL and MySQL both call [`check_selection`] with the
+//! names from their catalogs.
 //!
 //! A `TableSelection` is one item of `tables`: a table or a pattern, optionally with a list of columns and a row
 //! condition (`filter`). `source.takes` says whether a table is captured. The *lineage* of a source records to which
@@ -33,7 +33,11 @@ pub fn check_selection(source: &DatabaseSource, tables: &[TableOutline], is_new:
         source.lineage.has_list(&name, &selection.columns)
             || (has_only_condition && source.lineage.has_moved_condition(&name))
     };
-    for selection in source.tables.iter().filter(|selection| !is_followed(selection)) {
+    // A table that was dropped after it was selected must not prevent other changes of the source.
+    let is_dropped = |selection: &TableSelection| {
+        source.stored_tables.contains(selection) && !tables.iter().any(|table| selection.takes(&table.name))
+    };
+    for selection in source.tables.iter().filter(|selection| !is_followed(selection) && !is_dropped(selection)) {
         check_selected(source, selection, tables)?;
     }
     for masked in source.mask.iter().filter(|masked| !source.lineage.has_mask(masked)) {

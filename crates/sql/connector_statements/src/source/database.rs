@@ -79,6 +79,9 @@ pub struct DatabaseSource {
     /// Identifies the tables that the sinks of this cluster have created, which the source skips. It is not part of the
     /// definition.
     pub own_sinks: OwnSinks,
+    /// The option `tables` of the stored definition, which this one can be about to replace. These selections were
+    /// checked when they were written, so their tables need not exist any more.
+    pub stored_tables: Vec<TableSelection>,
 }
 
 /// One of the servers that the option `connection` can lead to.
@@ -245,6 +248,7 @@ impl DatabaseSource {
             copied_again: copied_again.map_err(|error| option_error("copied_again", error))?,
             server: None,
             own_sinks: OwnSinks::default(),
+            stored_tables: Vec::new(),
             lineage: Lineage::default(),
         })
     }

@@ -101,3 +101,14 @@ async fn row_security_does_not_hide_rows_silently() {
     rows(&pair.here, "ALTER SOURCE shop COPY TABLE t").await;
     pair.expect("SELECT remedy LIKE '%BYPASSRLS%' FROM daybook.source_tables", &["t"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_newly_selected_tables_must_exist() {
+    let setup = "CREATE TABLE old (id int PRIMARY KEY, email text); CREATE TABLE kept (id int PRIMARY KEY);
+        CREATE TABLE later (id int PRIMARY KEY); CREATE SCHEMA past; CREATE TABLE past.t (id int PRIMARY KEY)";
+    let pair = Pair::start(setup, ", tables = 'old, kept, past.*', mask = 'old.email'").await;
+    pair.change("DROP TABLE old; DROP SCHEMA past CASCADE").await;
+
+    rows(&pair.here, "ALTER SOURCE shop ADD TABLE later").await;
+    refused(&pair, "ALTER SOURCE shop ADD TABLE absent", "public.absent does not exist").await;
+}
