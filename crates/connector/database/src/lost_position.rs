@@ -17,8 +17,15 @@ use daybook_connector_statements::source::{ComparisonReason, DatabaseSource, Sna
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::{Phase, TableState, TrackedTables};
+
 /// Long enough that an operator sees in the morning what has happened at night.
 const WARNING_SECONDS: u64 = 86_400;
+
+/// What the warning says about the tables during their comparison, and after it.
+const COMPARING: &str = "the source has started a comparison that corrects its tables";
+const COMPARED: &str =
+    "the source has compared its tables, and they are correct, but intermediate changes can be missing from the topics";
 
 /// What a check of the stored position has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +84,7 @@ impl LostPosition {
         }
 
         let tables = match source.snapshot {
-            SnapshotMode::Initial => "the source has started a comparison that corrects its tables",
+            SnapshotMode::Initial => COMPARING,
             SnapshotMode::Never => "snapshot = 'never' prevents a comparison, so the tables can differ",
         };
         let events = match (has_outbox(source), self.loss) {
@@ -119,6 +126,14 @@ impl Recovery {
     /// Returns the warning about the lost position, or `None` after it has expired.
     pub fn warning(&self) -> Option<String> {
         (now_seconds() < self.until).then(|| self.warning.clone())
+    }
+
+    /// Once all `tables` have caught up, changes the warning so that it says that the comparison has ended.
+    pub fn note_progress<K: Ord + Clone, V: TableState>(&mut self, tables: &TrackedTables<K, V>) {
+        let has_caught_up = |table: &K| tables.phase(table).is_none_or(Phase::has_caught_up);
+        if self.warning.contains(COMPARING) && tables.keys().all(has_caught_up) {
+            self.warning = self.warning.replace(COMPARING, COMPARED);
+        }
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct History {
     first: Option<Fingerprint>,
     /// The warning that users see after the source has continued despite a loss. It expires after some time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovery: Option<Recovery>,
+    pub recovery: Option<Recovery>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -223,7 +223,11 @@ impl Capture {
 
     /// Updates the status that users see: the progress of each copy, the stopped and unsupported tables, and the
     /// warnings.
-    pub(super) fn report(&self) {
+    pub(super) fn report(&mut self) {
+        if let Some(recovery) = &mut self.progress.history.recovery {
+            recovery.note_progress(&self.progress.tables);
+        }
+
         let tables = self.progress.tables.iter().map(|(name, table)| {
             let estimate = self.catalog.tables.get(name).map_or(0, |found| found.rows_about);
             let copying =

@@ -347,6 +347,10 @@ impl Capture {
             self.assembly.forget_recovered();
         }
         let mut warnings = self.look_at_tables()?;
+        let progress = &mut self.assembly.progress;
+        if is_stored && let Some(recovery) = &mut progress.history.recovery {
+            recovery.note_progress(&progress.tables);
+        }
         self.ready.extend(self.assembly.flush()?);
         if let Some(step) = self.assembly.finish_comparisons()? {
             self.last_copied = step.mark.number;

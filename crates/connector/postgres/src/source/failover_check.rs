@@ -50,7 +50,7 @@ pub(crate) struct History {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeats_before: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovery: Option<Recovery>,
+    pub recovery: Option<Recovery>,
 }
 
 /// A transaction, or a message outside a transaction.

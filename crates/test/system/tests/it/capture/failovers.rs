@@ -85,6 +85,7 @@ async fn a_restored_disk_and_a_lost_slot_are_repaired_but_another_database_needs
     rows(&pair.here, "ALTER SOURCE shop RESUME").await;
     pair.agree(TOTALS).await;
     expect_warning(&pair, "daybook_shop no longer exists").await;
+    expect_warning(&pair, "has compared its tables").await;
 
     rows(&pair.there, "CREATE DATABASE other").await;
     restored.run("psql", &["--dbname=other", "--command", &SETUP.replace("common", "other")]);
