@@ -24,17 +24,21 @@ def test_the_sequences_of_the_target_continue_after_deleted_rows():
         assert app.replica.sql("SELECT nextval('jobs_id_seq'), nextval('unused_id_seq')") == [(2, 1)]
 
 
-def test_a_move_does_not_finish_while_the_target_lacks_a_row():
+def test_a_move_does_not_finish_while_the_target_differs():
     with Deployment() as app:
-        app.upstream.sql("CREATE TABLE jobs (id int PRIMARY KEY)", "INSERT INTO jobs VALUES (1), (2)")
+        app.upstream.sql("CREATE TABLE jobs (id int PRIMARY KEY, name text)", "INSERT INTO jobs VALUES (1, 'a'), (2, 'b')")
         app.capture()
         app.replicate(check_interval="1 hour")
-        app.replica.sql("DELETE FROM jobs WHERE id = 1")
 
-        refusal = app.refusal(FINISH)
-        assert "lacks 1 of the rows" in str(refusal), refusal
-        app.sql("VERIFY SINK replica REPAIR", FINISH)
-        assert app.replica.sql("SELECT count(*) FROM jobs") == [(2,)]
+        for damage, counts in [("DELETE FROM jobs WHERE id = 1", "1 missing, 0 different and 0 extra"),
+                               ("UPDATE jobs SET name = 'wrong' WHERE id = 1", "0 missing, 1 different and 0 extra"),
+                               ("INSERT INTO jobs VALUES (3, 'c')", "0 missing, 0 different and 1 extra")]:
+            app.replica.sql(damage)
+            refusal = app.refusal(FINISH)
+            assert counts in str(refusal), refusal
+            app.sql("VERIFY SINK replica REPAIR")
+        app.sql(FINISH)
+        assert app.replica.sql("SELECT * FROM jobs ORDER BY id") == [(1, "a"), (2, "b")]
 
 
 def test_a_move_needs_the_right_to_read_the_sequences_that_are_not_withheld():

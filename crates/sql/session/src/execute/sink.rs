@@ -27,7 +27,8 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition};
 use daybook_connector_statements::sink::{
-    SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, WaitToken,
+    SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, Verification,
+    WaitToken,
 };
 use daybook_handle::connection_name;
 use daybook_query::SqlError;
@@ -232,11 +233,12 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
         return Err(refused(&shown_error(&session.names(), &sink, error)));
     }
     refuse_missed_changes(session, &sink).await?;
-    let missing = count_missing_rows(control.as_ref(), &sink).await?;
-    if missing > 0 {
-        return Err(refused(&format!("its target lacks {missing} of the rows")).with_hint(
-            "VERIFY SINK shows them, and VERIFY SINK … REPAIR writes them; if the target may lack rows, set \
-             check_interval = 'off'",
+    let Verification { missing, different, extra, .. } = verify_target(control.as_ref(), &sink).await?;
+    if missing + different + extra > 0 {
+        let cause = format!("its target has {missing} missing, {different} different and {extra} extra rows");
+        return Err(refused(&cause).with_hint(
+            "VERIFY SINK shows them; VERIFY SINK … REPAIR writes the missing and different rows, and deletes the extra \
+             ones; if the target may differ, for example because it transforms values, set check_interval = 'off'",
         ));
     }
 
@@ -247,16 +249,16 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
     Ok(notices)
 }
 
-/// The regular checks of a large target need hours to notice a lost row, so this reads the whole target. Returns 0 if the
-/// target need not have all rows, or cannot be verified. Values do not count, because a target may transform them.
-async fn count_missing_rows(control: &dyn SinkControl, sink: &SinkDefinition) -> Result<u64, SqlError> {
+/// The regular checks of a large target need hours to notice a lost row, and never notice a changed or an extra one, so
+/// this reads the whole target. Reports no differences if the target need not equal the input, or cannot be verified.
+async fn verify_target(control: &dyn SinkControl, sink: &SinkDefinition) -> Result<Verification, SqlError> {
     let is_unchecked = sink.options.get("check_interval").is_some_and(|text| text.eq_ignore_ascii_case("off"));
     if is_unchecked || sink.skips_load() {
-        return Ok(0);
+        return Ok(Verification::default());
     }
     match control.verify(&sink.name, false).await {
-        Err(error) if error.sqlstate == sqlstate::FEATURE_NOT_SUPPORTED => Ok(0),
-        verified => verified.map(|found| found.missing),
+        Err(error) if error.sqlstate == sqlstate::FEATURE_NOT_SUPPORTED => Ok(Verification::default()),
+        verified => verified,
     }
 }
 
