@@ -1,5 +1,7 @@
 """After an application has moved to the target of a sink, it has all its rows, and new ones get no id that a deleted row has had."""
 
+import re
+
 from databases import MariaDbDatabase, MySqlDatabase
 from deployment import Deployment
 from harness import long_tier
@@ -39,6 +41,22 @@ def test_a_move_does_not_finish_while_the_target_differs():
             app.sql("VERIFY SINK replica REPAIR")
         app.sql(FINISH)
         assert app.replica.sql("SELECT * FROM jobs ORDER BY id") == [(1, "a"), (2, "b")]
+
+
+def test_a_move_names_the_statement_that_widens_a_sequence():
+    with Deployment() as app:
+        for database in (app.upstream, app.replica):
+            database.sql("CREATE TABLE jobs (id serial PRIMARY KEY)", "ALTER TABLE jobs ALTER id TYPE bigint")
+        app.upstream.sql("INSERT INTO jobs VALUES (5000000000)")
+        app.capture()
+        app.replicate()
+
+        refusal = app.refusal(FINISH)
+        remedy = re.search(r"ALTER SEQUENCE \S+ AS bigint", str(refusal))
+        assert remedy, refusal
+        app.replica.sql(remedy[0])
+        app.sql(FINISH)
+        assert app.replica.sql("SELECT nextval('jobs_id_seq')") == [(5000000001,)]
 
 
 def test_a_move_needs_the_right_to_read_the_sequences_that_are_not_withheld():

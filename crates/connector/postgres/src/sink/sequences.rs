@@ -67,6 +67,14 @@ async fn advance_one(
         "SELECT setval(s.tableoid, used) FROM {sequence} s, CAST({extreme}({used}) AS bigint) used \
          WHERE used {beyond} last_value OR used = last_value AND NOT is_called"
     );
-    let set = connection.query(&statement, &[]).await.map_err(|error| ask_owner(error, &statement))?;
+    let limit = if is_ascending { "a higher MAXVALUE" } else { "a lower MINVALUE" };
+    let set = connection.query(&statement, &[]).await.map_err(|error| match error {
+        // The value is out of range, so the owner would get the same error from this statement.
+        TargetError::Invalid(text) if text.ends_with("(SQLSTATE 22003)") => TargetError::Invalid(format!(
+            "{text}; the sequence must be able to pass all used values, so ask the owner to run \
+             ALTER SEQUENCE {sequence} AS bigint in the target, or to give it {limit}"
+        )),
+        other => ask_owner(other, &statement),
+    })?;
     Ok(!set.is_empty())
 }
