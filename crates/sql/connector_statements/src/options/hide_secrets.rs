@@ -22,6 +22,8 @@ pub(crate) const HIDDEN: &str = "****";
 /// The whole value is a secret if the name of the option contains one of these.
 const SECRET_WORDS: [&str; 9] =
     ["password", "secret", "token", "credential", "authorization", "api_key", "account_key", "tls_key", "headers"];
+/// A longer secret does not occur in a name by accident.
+const ACCIDENTAL_MATCH_BYTES_MAX: usize = 12;
 
 /// An option's value for display. A secret is hidden, and an address has only its scheme, host and port.
 pub fn shown_option(name: &str, value: &str) -> String {
@@ -85,6 +87,36 @@ pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
     parts.extend(Address::of(name, value).into_iter().flat_map(|address| address.hidden_parts));
     parts.retain(|(part, shown)| !part.is_empty() && part != shown);
     parts
+}
+
+/// Replaces `secret` by `shown` in a message, except where it is only a part of a longer name.
+///
+/// Suppose that the password is `shop`. A reader who knows the topic `shop.public.orders` would learn the password from
+/// `****.public.orders`. A server that quotes a password separates it from the other words, so that is still replaced.
+pub(crate) fn replace_secret(message: &str, secret: &str, shown: &str) -> String {
+    let mut replaced = String::new();
+    let mut copied = 0;
+    for (start, _) in message.match_indices(secret) {
+        let end = start + secret.len();
+        if !secret.is_empty() && !is_part_of_name(&message[..start], secret, &message[end..]) {
+            replaced.push_str(&message[copied..start]);
+            replaced.push_str(shown);
+            copied = end;
+        }
+    }
+    replaced.push_str(&message[copied..]);
+    replaced
+}
+
+/// A name consists of words with dots between them. `before` and `after` are the texts around `secret`.
+fn is_part_of_name(before: &str, secret: &str, after: &str) -> bool {
+    let is_in_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let can_be_accidental = secret.len() <= ACCIDENTAL_MATCH_BYTES_MAX && secret.chars().all(is_in_word);
+    // An escaped separator, such as `%3A` or `\n`, looks like the beginning of a word.
+    let follows_escape = before.trim_end_matches(is_in_word).ends_with(['%', '\\']);
+    let begins_earlier = before.strip_suffix('.').unwrap_or(before).ends_with(is_in_word);
+    let ends_later = after.strip_prefix('.').unwrap_or(after).starts_with(is_in_word);
+    can_be_accidental && !follows_escape && (begins_earlier || ends_later)
 }
 
 pub(crate) fn needs_encryption(name: &str, value: &str) -> bool {

@@ -91,6 +91,21 @@ fn messages_have_no_hidden_part_of_an_address() {
 }
 
 #[test]
+fn a_name_that_contains_a_short_password_does_not_reveal_it() {
+    for (password, message, shown) in [
+        ("r", "public.orders_04: 'r' is wrong", "public.orders_04: '****' is wrong"),
+        ("shop", "shop.public.orders, app.shop, shop_2", "shop.public.orders, app.shop, shop_2"),
+        ("shop", "shop ann:shop@db password=shop. Not shop.", "**** ann:****@db password=****. Not ****."),
+        ("shop", r"ann%3Ashop%40db AUTH\nshop", r"ann%3A****%40db AUTH\n****"),
+        ("a-b", "xa-by", "x****y"),
+        ("0123456789abcdef", "bot0123456789abcdef.json", "bot****.json"),
+    ] {
+        let options = resolve(&ConnectorPolicy::default(), &[("password", password)]).unwrap();
+        assert_eq!(options.redact(message), shown);
+    }
+}
+
+#[test]
 fn only_the_credentials_of_an_address_do_not_locate_a_target() {
     for (name, value) in [("connection", "host=h dbname=one password=old"), ("url", "redis://ann:old@h/one")] {
         assert!(has_stored_secret(&[(name.to_owned(), value.to_owned())].into()));

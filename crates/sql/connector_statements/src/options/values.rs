@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use daybook_text::SqlError;
 
-use crate::options::hide_secrets::{HIDDEN, hidden_parts};
+use crate::options::hide_secrets::{HIDDEN, hidden_parts, replace_secret};
 use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference, tls_remedy};
 
 /// The options of a source or a sink. `Debug` shows only their names.
@@ -61,9 +61,9 @@ impl ConnectorOptions {
     }
 
     /// Replaces each secret that [`Self::resolve`] has found by the text that may be shown. For an address, that is the
-    /// shortened form from `hidden_parts`.
+    /// shortened form from `hidden_parts`. A name that only happens to contain a short secret is unchanged.
     pub fn redact(&self, message: &str) -> String {
-        self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| message.replace(secret, shown))
+        self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| replace_secret(&message, secret, shown))
     }
 
     /// Like [`Self::redact`], and says how to continue if TLS has failed.
