@@ -159,6 +159,7 @@ def test_an_erasure_is_refused_while_the_database_has_the_data():
         for table in ("people", "without_key"):
             error = app.refusal(f"ERASE FROM {table} WHERE name = '{PERSON}' AND id = 1 WITH (assume_deleted)")
             assert error.sqlstate == "55000" and STILL_THERE in str(error) and PERSON not in str(error), error
+            assert "--fields" in str(error), error
         by_key = ["erase", "--topic", "app.public.people", "--key", '{"id":2}']
         fields = [*by_key, "--fields", "$.before.name,$.after.name", "--wait"]
         assert STILL_THERE in app.run(*by_key, status=1).stderr and STILL_THERE in app.run(*fields, status=1).stderr

@@ -315,6 +315,12 @@ impl ErasureApi {
             definitions.get(&source).and_then(|item| DatabaseSource::of(item.source(&source_kinds()).ok()?).ok());
         let skip = options.map(|options| options.skip).unwrap_or_default();
         let change = if rule.fields.is_empty() { "delete the row" } else { "set these columns to NULL" };
+        let alternative = if rule.fields.is_empty() {
+            "; to keep the row and erase only the old values of a column, set it to NULL in the database, and use daybook \
+             erase with --fields '$.before.COLUMN,$.after.COLUMN'"
+        } else {
+            ""
+        };
         if skip.delete || skip.truncate || skip.update && !rule.fields.is_empty() {
             if assume_deleted {
                 return Ok(());
@@ -322,7 +328,7 @@ impl ErasureApi {
             return Err(Problem::change_refused(format!(
                 "source {source} skips changes, so its database may still have the data of the record at {}:{offset} of \
                  topic {topic}, and the source would write it again; {change} in the database, and then erase with \
-                 --assume-deleted",
+                 --assume-deleted{alternative}",
                 index.0
             )));
         }
@@ -330,7 +336,7 @@ impl ErasureApi {
         Err(Problem::change_refused(format!(
             "the database of source {source} still has the data of the record at {}:{offset} of topic {topic}, and the \
              source would write it again; {change} in the database, run WAIT FOR SOURCE {source}, and then erase; if the \
-             source can no longer read that table, exclude it from the source",
+             source can no longer read that table, exclude it from the source{alternative}",
             index.0
         )))
     }
