@@ -60,6 +60,8 @@ pub(crate) enum RowId {
     EmptiedTarget,
     /// Not a row. It reports that the topic was deleted with undelivered records, and can only be skipped.
     DeletedTopic,
+    /// Not a row. It reports that the target can have changes which a restore has lost. A skip or a load removes it.
+    LostChanges,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -106,7 +108,7 @@ impl RowId {
         match self {
             Self::Upsert(key) => Some((ONLY_TABLE, key)),
             Self::TableUpsert(table, key) => Some((table, key)),
-            Self::Append(_) | Self::Computed(..) | Self::EmptiedTarget | Self::DeletedTopic => None,
+            Self::Append(_) | Self::Computed(..) | Self::EmptiedTarget | Self::DeletedTopic | Self::LostChanges => None,
         }
     }
 
@@ -141,15 +143,16 @@ impl Parked {
         if let RowId::Append(origin) | RowId::Computed(origin, _) = self.row { Some(origin) } else { None }
     }
 
-    /// Whether it stands for records that were removed before the sink read them.
+    /// Whether it stands for records that were removed before the sink read them, or that a restore has lost.
     pub fn is_loss(&self) -> bool {
-        self.row == RowId::DeletedTopic || self.origin().is_some_and(|origin| origin.ordinal == LOST_RECORDS)
+        matches!(self.row, RowId::DeletedTopic | RowId::LostChanges)
+            || self.origin().is_some_and(|origin| origin.ordinal == LOST_RECORDS)
     }
 
     fn bytes(&self) -> usize {
         let id_bytes = match &self.row {
             RowId::Upsert(values) | RowId::TableUpsert(_, values) | RowId::Computed(_, values) => values.len(),
-            RowId::Append(_) | RowId::EmptiedTarget | RowId::DeletedTopic => 0,
+            RowId::Append(_) | RowId::EmptiedTarget | RowId::DeletedTopic | RowId::LostChanges => 0,
         };
         self.shown.len() + self.reason.len() + id_bytes
     }

@@ -546,7 +546,8 @@ impl TargetWriter {
     }
 
     pub async fn report(&mut self, state: SinkState, remark: Option<String>) -> Result<(), Fault> {
-        let remark = remark.or_else(|| self.parking.reason_of(&RowId::EmptiedTarget).map(str::to_owned));
+        let loss = [RowId::EmptiedTarget, RowId::LostChanges].iter().find_map(|row| self.parking.reason_of(row));
+        let remark = remark.or_else(|| loss.map(str::to_owned));
         let earlier = std::mem::replace(&mut self.reported, (state, remark.clone()));
         if earlier != self.reported && self.connection.log.report(state, remark).await? && earlier.0 != state {
             tracing::info!(sink = self.connection.log.name, state = state.name(), "sink has changed its state");

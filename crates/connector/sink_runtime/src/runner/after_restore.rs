@@ -59,7 +59,8 @@ impl Runner {
 
     /// The indexes of the tables whose target can have commits that a restore has lost, and whose input no source can
     /// bring back. `found` is the position that the target stores, and the progress in the log `is_behind` it if the
-    /// log does not know that commit. A target that stores no position is always assumed to have such commits.
+    /// log does not know that commit. A target that stores no position is always assumed to have such commits. If
+    /// its sink never loads, it has no load to refuse, and `writer/resume.rs` reports the possible difference instead.
     pub(super) fn tables_with_lost_writes(
         &self,
         connection: &Connection,

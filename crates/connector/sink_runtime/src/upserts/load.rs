@@ -45,6 +45,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{InputTable, Upserts, basis_of, when_readable};
 use crate::fault::Fault;
 use crate::incomplete_tables::are_complete;
+use crate::parking::RowId;
 use crate::table_progress::{LoadState, ONLY_TABLE};
 use crate::target_rows::TargetRows;
 
@@ -209,6 +210,7 @@ impl Upserts {
         // The load sends every row, so it replaces the parked rows of this table. Those that still fail are parked
         // again.
         self.writer.parking.deliver_where(|_, parked| parked.row.table() == Some(&id));
+        self.writer.parking.deliver(&RowId::LostChanges);
         self.writer.save().await?;
 
         self.writer.connection.target.begin_load(table, version).await?;

@@ -145,9 +145,9 @@ impl TargetWriter {
         self.park_loss(RowId::EmptiedTarget, reason)
     }
 
-    /// Parks an entry that stands for rows which the target lacks, until a user skips it.
+    /// Parks an entry that reports missing or wrong rows in the target, until a user skips it.
     pub(super) fn park_loss(&mut self, row: RowId, reason: String) -> Result<(), Fault> {
-        tracing::error!(sink = self.connection.log.name, reason, "the target of a sink has lost rows");
+        tracing::error!(sink = self.connection.log.name, reason, "the target of a sink can differ from its input");
         let entry = Parked {
             row,
             order_key: None,

@@ -42,6 +42,10 @@ use crate::progress::{Basis, DeliveryProgress, from_json};
 use crate::records::stable_end;
 use crate::table_progress::{LoadState, StoredTables};
 
+const LOST_CHANGES: &str = "Daybook has lost entries in a restore or a promotion, and the target can have changes from them \
+    that the sink cannot undo, because it has load = 'false'. Send all current rows with ALTER SINK … RELOAD, or accept the \
+    difference by removing this entry of daybook.parked_rows with ALTER SINK … SKIP";
+
 impl TargetWriter {
     /// Continues at the offsets that the target has.
     pub async fn resume_appends(connection: Connection, topic: TopicId) -> Result<Self, Fault> {
@@ -156,6 +160,12 @@ impl TargetWriter {
         // delivered. A delivered row that stays parked does no harm, because it is sent again soon.
         let versions = writer.connection.tables.iter().map(|table| writer.tables.get(&table.id).version);
         writer.settle_parked(versions.min().filter(|_| writer.connection.omitted.is_none()).unwrap_or_default());
+
+        // After a restore, other sinks correct their targets with a load, or see in the target that it got nothing
+        // more. This sink can do neither. The entry that stores the report also clears `restored_ends`.
+        if stored.restored_ends.is_some() && writer.connection.skips_load && !delivery.stores_position {
+            writer.park_loss(RowId::LostChanges, LOST_CHANGES.to_owned())?;
+        }
         Ok(writer)
     }
 
