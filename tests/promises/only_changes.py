@@ -1,11 +1,12 @@
 """A sink with `load = 'false'` never sends all rows by itself. It continues without a load, or reports that it cannot."""
 
 from deployment import WAIT_MS_MAX, Deployment
+from harness.files import files_with
 from timelines import back_up, restore
 from webhooks import Receiver
 
 PERSON = "Xq7person"
-TOTALS = "CREATE MATERIALIZED VIEW totals AS SELECT c.id, c.email, sum(amount)::int AS total FROM customers c JOIN orders ON customer = c.id GROUP BY c.id, c.email"
+TOTALS = "CREATE MATERIALIZED VIEW totals AS SELECT c.id, max(email) AS email, sum(amount)::int AS total FROM customers c JOIN orders ON customer = c.id GROUP BY c.id"
 
 
 def capture_shop(app):
@@ -25,6 +26,52 @@ def send_changes(app, sink, source, options=""):
 def delivered(app, sink, receiver):
     app.sql(f"WAIT FOR SINK {sink} TIMEOUT {WAIT_MS_MAX}")
     return receiver.take()
+
+
+def erase_email(app):
+    fields = "$.before.email,$.after.email"
+    app.run("erase", "--topic", "app.public.customers", "--key", '{"id":8}', "--fields", fields)
+    app.wait_for_rows("SELECT count(*) > 0, count(*) FILTER (WHERE state = 'waiting') FROM daybook.erasures", [(True, 0)])
+
+
+def test_sinks_that_have_caught_up_continue_after_an_erasure_of_fields():
+    with Deployment() as app:
+        capture_shop(app)
+        of_view = send_changes(app, "of_view", "totals")
+        of_table = send_changes(app, "of_table", "customers")
+        app.migrate("UPDATE customers SET email = NULL WHERE id = 8")
+        assert delivered(app, "of_view", of_view) == [("upserted", 8, None, 20)]
+        assert delivered(app, "of_table", of_table) == [("upserted", 8, None)]
+
+        erase_email(app)
+        app.migrate("UPDATE customers SET email = 'new' WHERE id = 7")
+        assert delivered(app, "of_view", of_view) == [("upserted", 7, "new", 10)]
+        assert delivered(app, "of_table", of_table) == [("upserted", 7, "new")]
+        app.kill()
+        assert not files_with(PERSON, app.data)
+
+
+def test_paused_sinks_get_their_unsent_changes_and_the_erased_keys_but_no_erased_value():
+    with Deployment() as app:
+        app.sql("CREATE TABLE people (id int PRIMARY KEY, name text)", "INSERT INTO people SELECT i, 'name ' || i FROM generate_series(1, 9) i",
+                "CREATE MATERIALIZED VIEW names AS SELECT id, name FROM people", "CREATE MATERIALIZED VIEW copied AS SELECT id, name FROM names")
+        receivers = {f"of_{source}": send_changes(app, f"of_{source}", source, ", changes = 'all'") for source in ["people", "names", "copied"]}
+        app.sql(*(f"ALTER SINK {sink} PAUSE" for sink in receivers))
+        with app.connect() as session:
+            session.execute("UPDATE people SET name = %s WHERE id = 1", [PERSON])
+        app.sql("UPDATE people SET name = 'before' WHERE id = 2", "SELECT * FROM copied", "ERASE FROM people WHERE id = 1",
+                "UPDATE people SET name = 'between' WHERE id = 3", "ERASE FROM people WHERE id = 4", "UPDATE people SET name = 'after' WHERE id = 5")
+        kept = "SELECT DISTINCT place FROM daybook.erasures WHERE state = 'waiting' AND place LIKE 'unsent changes%'"
+        app.wait_for_rows(kept, [(f"unsent changes of sink {sink}",) for sink in receivers])
+
+        app.sql(*(f"ALTER SINK {sink} RESUME" for sink in receivers))
+        app.wait_for_rows("SELECT place FROM daybook.erasures WHERE state = 'waiting'", [])
+        expected = {("deleted", 1), ("deleted", 4), ("upserted", 2, "before"), ("upserted", 3, "between"), ("upserted", 5, "after")}
+        for sink, receiver in receivers.items():
+            # The replacement of a view can interrupt its sink, which then repeats a request.
+            assert set(delivered(app, sink, receiver)) == expected, sink
+        app.kill()
+        assert not files_with(PERSON, app.data)
 
 
 def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():

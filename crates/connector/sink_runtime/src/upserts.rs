@@ -206,6 +206,12 @@ impl Upserts {
 
         let is_first = self.sent_earlier.is_some();
         let changes = self.read_changes(lsn).await?;
+        // An erasure has discarded the changes of a table, and the next connection gets the difference instead.
+        if changes.gaps.iter().any(|(table, _)| self.has_new_handover(*table)) {
+            self.writer.commit().await?;
+            self.writer.save().await?;
+            return Err(Fault::Incomplete);
+        }
         if changes.gaps.iter().any(|(table, _)| self.writer.has_uncommitted_writes(*table)) {
             self.writer.commit().await?;
         }
@@ -223,6 +229,12 @@ impl Upserts {
         self.report_state().await?;
         self.writer.end_round(has_read).await?;
         Ok(has_read || self.writer.is_awaited())
+    }
+
+    /// Whether a sink that never loads can get the changes of `table` that this connection lacks.
+    fn has_new_handover(&self, table: usize) -> bool {
+        let Connection { environment, sink, skips_load, .. } = &self.writer.connection;
+        *skips_load && environment.views.has_new_handover(*sink, &self.tables[table].view)
     }
 
     /// The tables that an earlier connection has omitted have got their changes now. The next commit records that.
@@ -263,7 +275,7 @@ impl Upserts {
 
     /// Confirms the erasures whose rows the target no longer has.
     ///
-    /// An erasure gives a view a new state. That has already caused a load, which has corrected the target and the parked rows.
+    /// An erasure gives a view a new state. The sink has already corrected the target, with a load or with the difference.
     /// But a target outside this cluster can still have the earlier version of a parked row.
     async fn handle_erasures(&mut self) -> Result<(), Fault> {
         let Some(due) = self.writer.take_follow_ups() else { return Ok(()) };

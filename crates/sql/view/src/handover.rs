@@ -14,7 +14,8 @@
 //! After them, the sink reads the changes of the new view. Every member that keeps both relations computes the handover, and
 //! stores it in a directory of its own. So the sink can be paused, be restarted, or move to another member.
 //!
-//! A view that is built again with new types has a handover too, for the sinks that must not send all rows.
+//! For the sinks that must not send all rows, there is also a handover if a view is built again with new types, or if
+//! an *erasure* removes a person's data from a table or view. It can contain that data, so the erasure waits for it.
 //!
 //! A handover is only a cache. If a member has none, the sink sends all rows again. A *step* is one update of a view,
 //! from the LSN `after` to `lsn`. Its changes are stored as one or more *pieces*. It *skips LSNs* if it combines
@@ -26,6 +27,7 @@ mod set;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use daybook_kv::{KvTable, Tables};
 use daybook_types::{Lsn, TimestampMs, TopicId};
@@ -51,8 +53,18 @@ pub(crate) struct Handover {
     pub subject: Subject,
     dir: PathBuf,
     state: Mutex<State>,
-    /// If the view is being built again, the run whose first result it waits for.
-    awaited_run: Mutex<Option<Arc<SharedView>>>,
+    /// The name of the state to which it leads. An erasure can replace the state `subject.input` before it is computed.
+    input: Mutex<String>,
+    /// If the relation is being built again, the rows that it waits for or is comparing.
+    awaited: Mutex<Option<Arc<AwaitedRows>>>,
+    /// Whether it has yet to copy what it needs of the earlier input.
+    is_copying: AtomicBool,
+}
+
+/// The first rows that `run`, the job of a relation, has at `lsn_min` or later.
+struct AwaitedRows {
+    run: Arc<SharedView>,
+    lsn_min: Lsn,
 }
 
 /// What is known about a handover before it is computed.
@@ -65,6 +77,9 @@ pub(crate) struct Subject {
     /// The topics of the earlier input. Its rows have no record that was erased up to `free_of_erased_up_to`.
     topics: BTreeSet<TopicId>,
     free_of_erased_up_to: Lsn,
+    /// Whether the sink cannot continue without it. An erasure then waits until the sink has passed it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_required: bool,
 }
 
 #[derive(Clone)]
@@ -119,12 +134,18 @@ impl Handover {
 
         let subject = summary.subject.clone();
         let changes = Arc::new(HandedChanges::new(summary, tables, table));
-        Some(Self {
+        Some(Self::new(subject, dir.to_owned(), State::Ready(changes), None))
+    }
+
+    fn new(subject: Subject, dir: PathBuf, state: State, awaited: Option<AwaitedRows>) -> Self {
+        Self {
+            input: Mutex::new(subject.input.clone()),
             subject,
-            dir: dir.to_owned(),
-            state: Mutex::new(State::Ready(changes)),
-            awaited_run: Mutex::default(),
-        })
+            dir,
+            is_copying: AtomicBool::new(matches!(state, State::Computing)),
+            state: Mutex::new(state),
+            awaited: Mutex::new(awaited.map(Arc::new)),
+        }
     }
 
     pub fn state(&self) -> State {

@@ -190,6 +190,7 @@ impl Runner {
             return Err(RunError::Stalled(format!("{reason}; subscribe again")));
         }
 
+        self.context.hand_over_to_sinks();
         self.context.shared.status.note_copy();
         self.context.shared.set_state(ViewState::Opening);
         self.context.discard_state(reason)

@@ -203,6 +203,12 @@ impl Snapshot {
         self
     }
 
+    /// The same rows, even if an erasure removes some of them during the scan. The caller must make the erasure wait.
+    pub(crate) fn with_erased_rows(self) -> impl Iterator<Item = Result<RecordBatch, SnapshotError>> {
+        let Self { view, codec, mut rows, .. } = self;
+        std::iter::from_fn(move || Some(rows.next_batch(&codec)?.map_err(|error| view.unreadable(error))))
+    }
+
     /// The columns of each batch.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(self.codec.schema())

@@ -81,7 +81,7 @@ struct Inner {
     /// Finds the cached columnar copies (*chunks*) of topics.
     log_chunks: LogChunks,
     /// The stored differences between the old and the new inputs of sinks.
-    handovers: Handovers,
+    handovers: Arc<Handovers>,
     owner_check: Arc<OwnerCheckSlot>,
     erase_in_sessions: Mutex<Option<EraseInSessions>>,
     /// The LSN that was applied at the start.

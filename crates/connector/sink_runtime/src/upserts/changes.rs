@@ -163,7 +163,8 @@ impl Upserts {
 
             // A long round commits in parts, but only where all tables have been sent up to the same LSN.
             let ends_lsn = steps.peek().is_some_and(|(_, next)| next.lsn > reached);
-            if ends_lsn && reached > self.writer.position.lsn && self.writer.is_full() {
+            let is_common = || !self.tables.iter().any(|table| table.view.combines_steps_at(reached));
+            if ends_lsn && reached > self.writer.position.lsn && self.writer.is_full() && is_common() {
                 self.writer.position.lsn = reached;
                 self.writer.commit().await?;
             }

@@ -14,12 +14,13 @@
 //!
 //! `set.rs` starts this on its own thread, so that neither the two relations nor their queries wait for it. Another
 //! thread cancels it by changing the `State` of the handover. If it fails, the sink sends all rows again.
-//! `compute/next_run.rs` has the procedure for a view that is built again instead of replaced.
+//! `compute/next_run.rs` has the procedure for a relation that is built again, for example after an erasure.
 
 mod next_run;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
@@ -46,7 +47,7 @@ use crate::snapshot::Snapshot;
 use crate::state_dir::remove_state;
 use crate::upstream::before;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A comparison has a hash of each row in memory, so only one runs at a time.
 static COMPARING: Mutex<()> = Mutex::new(());
@@ -61,7 +62,7 @@ pub(super) struct Computation {
     pub earlier: Option<Arc<Handover>>,
     /// Keeps the changes of `old` until they are copied.
     pub hold: Arc<Hold>,
-    /// Set if `old` and `new` are two runs of a view that is built again.
+    /// Set if `old` and `new` are two runs of a relation. It keeps `old` open.
     pub open_run: Option<Arc<OpenRun>>,
     pub options: ViewOptions,
 }
@@ -81,10 +82,9 @@ struct Writer<'a> {
 
 impl Computation {
     pub fn run(mut self) {
-        let computed = match self.open_run.take() {
-            Some(open_run) => self.compute_for_next_run(open_run),
-            None => self.compute(),
-        };
+        let open_run = self.open_run.take();
+        let awaits_rows = self.handover.awaited.lock().is_some();
+        let computed = if awaits_rows { self.compute_for_next_run(open_run) } else { self.compute() };
         let mut state = self.handover.state.lock();
         match (computed, &*state) {
             (Ok(changes), State::Computing) => *state = State::Ready(Arc::new(changes)),
@@ -106,12 +106,12 @@ impl Computation {
         let earlier = self.earlier_changes()?;
         let mut writer = Writer::new(self, &self.new.schema, earlier.as_deref())?;
         writer.copy_steps(earlier.as_deref(), last)?;
-        self.hold.release();
+        self.end_copying();
 
         self.new.stop_at(subject.at);
-        let new_rows = self.when_readable(&self.new, subject.at, None, || self.new_rows(&self.new))?;
-        let end = new_rows[0].lsn;
-        writer.compare(last, old_rows, new_rows)?;
+        let scans = self.when_readable(&self.new, subject.at, None, || new_rows(&self.new, subject.at))?;
+        let end = scans[0].lsn;
+        writer.compare(last, old_rows, scans)?;
 
         let earlier = earlier.as_ref().map(|earlier| &earlier.summary);
         let has_same_columns = nullable(&self.old.schema) == nullable(&self.new.schema)
@@ -138,17 +138,10 @@ impl Computation {
         writer.finish(summary)
     }
 
-    /// Two equal scans of the new input, at its first readable LSN from the switch on. The comparison needs both.
-    fn new_rows(&self, new: &Arc<SharedView>) -> Result<[Snapshot; 2], SnapshotError> {
-        let at = self.handover.subject.at;
-        let guard = new.published.read();
-        let published = new.readable(guard.as_ref(), at)?;
-        let lsn = match published.window.after(at).err() {
-            None => at,
-            Some(HistoryGap::Before { oldest }) => oldest,
-            Some(HistoryGap::Skipped { after, .. }) => after,
-        };
-        Ok([new.snapshot_of(published, lsn)?, new.snapshot_of(published, lsn)?])
+    /// Lets the old input discard its changes and its state.
+    fn end_copying(&self) {
+        self.hold.release();
+        self.handover.is_copying.store(false, Ordering::Release);
     }
 
     /// Waits for the `earlier` handover, if there is one. Fails if it is unavailable, or has other columns than `old`.
@@ -199,6 +192,8 @@ impl Computation {
 impl Drop for Computation {
     /// This also runs after a panic, and if the thread could not be started.
     fn drop(&mut self) {
+        self.end_copying();
+        *self.handover.awaited.lock() = None;
         let mut state = self.handover.state.lock();
         if !matches!(*state, State::Ready(_)) {
             remove_state(&self.handover.dir);
@@ -342,6 +337,20 @@ impl PieceHead {
         let Piece { lsn, time, after, skips_lsns, is_empty, .. } = *piece;
         Self { lsn, time, after, skips_lsns, is_empty }
     }
+}
+
+/// Two equal scans of the new input, at the first LSN from `lsn_min` on whose later changes a sink can read. The
+/// comparison needs both.
+fn new_rows(new: &Arc<SharedView>, lsn_min: Lsn) -> Result<[Snapshot; 2], SnapshotError> {
+    let guard = new.published.read();
+    let at = guard.as_ref().map_or(lsn_min, |published| lsn_min.max(published.window.erased_at));
+    let published = new.readable(guard.as_ref(), at)?;
+    let lsn = match published.window.after(at).err() {
+        None => at,
+        Some(HistoryGap::Before { oldest }) => oldest,
+        Some(HistoryGap::Skipped { after, .. }) => after,
+    };
+    Ok([new.snapshot_of(published, lsn)?, new.snapshot_of(published, lsn)?])
 }
 
 fn blocked(error: SnapshotError) -> RunError {

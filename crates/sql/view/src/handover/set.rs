@@ -11,19 +11,28 @@
 //!
 //! A view can also build its state again under the same name, because a migration has changed its plan. The job with
 //! the old plan (its *run*) is then followed by another one. `rebuilt_inputs` and `close_run` handle this case.
+//!
+//! An *erasure* removes a person's data. A table then discards its changes, and the views that read it discard their
+//! states (`before_discard`), and are also replaced. Most sinks send all rows again. One with `load = 'false'` must not,
+//! so it gets a handover for each of these events. `erase` leaves those, and the erasure waits for them (`locations`).
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
-use daybook_handle::{DefinitionKind, Erasures, ShardClient};
+use daybook_connector_statements::sink::SinkDefinition;
+use daybook_handle::{DefinitionKind, Erasures, LocationReport, ShardClient};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
-use daybook_types::Lsn;
+use daybook_types::{Lsn, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::compute::{Computation, OpenRun};
-use super::{Handover, State, Subject};
+use super::compute::{Computation, OpenRun, POLL_INTERVAL};
+use super::{AwaitedRows, Handover, State, Subject};
 use crate::holds::Hold;
+use crate::links::REPLACED_KEPT;
 use crate::options::ViewOptions;
 use crate::shared::SharedView;
 use crate::sink_batch_marks::SinkProgress;
@@ -38,6 +47,8 @@ pub(crate) struct Handovers {
     shard: ShardClient,
     /// Each with the relation whose rows it compares with the new ones.
     all: Mutex<Vec<(Arc<Handover>, Weak<SharedView>)>>,
+    /// Held while a handover is started or removed, because a new one can continue an earlier one.
+    changing: Mutex<()>,
 }
 
 /// A sink that reads another state from the LSN `at` on.
@@ -47,6 +58,10 @@ pub(crate) struct NewInput {
     pub old_state: String,
     pub new_state: String,
     pub at: Lsn,
+    /// See [`requires_handover`].
+    is_required: bool,
+    /// Whether the new state is built again for the same query. The old one then need not reach `at`.
+    is_rebuilt: bool,
 }
 
 /// Finds the sinks of upserts whose input has another state in the definitions `after`.
@@ -67,8 +82,13 @@ pub(crate) fn new_inputs(before: &SqlCatalog, after: &SqlCatalog) -> Vec<NewInpu
             let Some((old_state, new_state)) = state_of(&old).zip(state_of(&new)) else { continue };
 
             let at = if old.id == new.id { replaced_at(&new, &old_state) } else { Some(item.altered) };
+            let is_required = requires_handover(sink);
+            // After an erasure, the old rows are kept only for a sink that cannot continue without them.
+            let is_rebuilt = old.id == new.id && !new.is_stored_table() && Binding::of(&new).rebuilt_at().is_some();
+            let Some(at) = at.filter(|_| is_required || !is_rebuilt) else { continue };
+
             let sink_name = item.name.clone();
-            found.extend(at.map(|at| NewInput { sink: sink.id, sink_name, old_state, new_state, at }));
+            found.push(NewInput { sink: sink.id, sink_name, old_state, new_state, at, is_required, is_rebuilt });
         }
     }
     found
@@ -83,22 +103,41 @@ pub(crate) fn rebuilt_inputs(view: &CatalogItem, definitions: &SqlCatalog) -> Ve
 
     let mut found = Vec::new();
     for (name, sink) in sinks_of(&view.name, definitions).filter(|(_, sink)| sink.skips_load()) {
-        let sink_name = name.clone();
-        found.push(NewInput { sink: sink.id, sink_name, old_state: state.clone(), new_state: state.clone(), at });
+        found.push(NewInput::within_state(sink, name.clone(), &state, at));
     }
     found
 }
 
-/// The LSN at which `view` has replaced the state `old`. `None` if it has not, or if an erasure has caused the
-/// replacement, because the old rows must then not be kept.
+/// The LSN at which `view` has replaced the state `old`. `None` if it has not.
 fn replaced_at(view: &CatalogItem, old: &str) -> Option<Lsn> {
     let binding = Binding::of(view);
-    binding.switched.filter(|_| binding.replaces.as_deref() == Some(old) && binding.rebuilt_at().is_none())
+    binding.switched.filter(|_| binding.replaces.as_deref() == Some(old))
+}
+
+/// Whether `sink` gets a handover across an erasure, because it must not send all rows. A topic of this cluster is
+/// cleaned only by writing all its rows again, so its sink fails until the user allows that.
+fn requires_handover(sink: &SinkDefinition) -> bool {
+    sink.skips_load() && sink.written_topic().is_none()
+}
+
+impl NewInput {
+    /// For a relation that gets its rows again under the same name of its `state`.
+    fn within_state(sink: &SinkDefinition, sink_name: String, state: &str, at: Lsn) -> Self {
+        Self {
+            sink: sink.id,
+            sink_name,
+            old_state: state.to_owned(),
+            new_state: state.to_owned(),
+            at,
+            is_required: requires_handover(sink),
+            is_rebuilt: true,
+        }
+    }
 }
 
 impl Handovers {
     pub fn new(dir: PathBuf, shard: ShardClient) -> Self {
-        Self { dir, shard, all: Mutex::default() }
+        Self { dir, shard, all: Mutex::default(), changing: Mutex::default() }
     }
 
     /// Opens the complete handovers that an earlier process has stored, and removes all other directories.
@@ -115,13 +154,21 @@ impl Handovers {
 
     /// The latest handover that takes `sink` to the state with the name `input`.
     pub fn find(&self, sink: Uuid, input: &str) -> Option<Arc<Handover>> {
-        let all = self.all.lock();
-        let of_sink = all.iter().map(|(handover, _)| handover).filter(|handover| handover.subject.sink == sink);
-        of_sink.filter(|handover| handover.subject.input == input).max_by_key(|handover| handover.subject.at).cloned()
+        let of_input = self.of_sink(sink).into_iter().filter(|handover| *handover.input.lock() == input);
+        of_input.max_by_key(|handover| handover.subject.at)
     }
 
     /// Begins to compute a handover. Call it before `old` learns that the sink no longer reads it.
     pub fn begin(&self, input: NewInput, old: &Arc<SharedView>, new: &Arc<SharedView>, options: &ViewOptions) {
+        let _changing = self.changing.lock();
+        if input.is_rebuilt {
+            // The old view can still be waiting for its own rows after the erasure. Its handover then leads to `new`.
+            let redirect =
+                |handover: &Arc<Handover>| handover.redirect(old, new, input.at, Some(input.new_state.as_str()));
+            if self.of_sink(input.sink).iter().any(redirect) {
+                return;
+            }
+        }
         self.start(input, old, new, None, options);
     }
 
@@ -133,19 +180,9 @@ impl Handovers {
         inputs: Vec<NewInput>,
         options: &ViewOptions,
     ) {
+        let _changing = self.changing.lock();
         let open_run = Arc::new(OpenRun(Arc::clone(old)));
-
-        // A handover from an even earlier run can still be waiting for the first result of `old`. It now waits for
-        // `new` instead, so its sink needs no second handover.
-        let mut waiting = Vec::new();
-        for (handover, _) in self.all.lock().iter() {
-            let mut awaited = handover.awaited_run.lock();
-            if awaited.as_ref().is_some_and(|run| Arc::ptr_eq(run, old)) {
-                *awaited = Some(Arc::clone(new));
-                waiting.push(handover.subject.sink);
-            }
-        }
-
+        let waiting = self.redirect_all(old, new, Lsn(0));
         for input in inputs {
             if !waiting.contains(&input.sink) && old.links().sinks.contains(&input.sink_name) {
                 self.start(input, old, new, Some(Arc::clone(&open_run)), options);
@@ -153,8 +190,44 @@ impl Handovers {
         }
     }
 
+    /// Lets the sinks that must not send all rows continue although `relation` is about to discard its changes, as it
+    /// does after an erasure. Its job calls this, and is blocked until their handovers have copied what they need.
+    /// `state` is the name of its state.
+    pub fn before_discard(&self, relation: &Arc<SharedView>, state: &str, options: &ViewOptions) {
+        let changing = self.changing.lock();
+        let last = relation.published.read().as_ref().filter(|rows| rows.is_exact).map(|rows| rows.lsn);
+        // The LSN of the erasure is the same on every member, so each can see whether a sink has passed it.
+        let at = last.map(|last| self.first_erasure_after(last, relation).unwrap_or(last.next()));
+        let waiting = self.redirect_all(relation, relation, at.unwrap_or_default());
+
+        let definitions = relation.definitions.current();
+        for sink_name in relation.links().sinks.clone() {
+            let sink = definitions.get(&sink_name).and_then(|item| item.sink().ok());
+            let Some((sink, at)) = sink.filter(|sink| requires_handover(sink)).zip(at) else { continue };
+            if !waiting.contains(&sink.id) {
+                let input = NewInput::within_state(sink, sink_name, state, at);
+                self.start(input, relation, relation, None, options);
+            }
+        }
+        drop(changing);
+
+        let deadline = Instant::now() + REPLACED_KEPT;
+        while self.reading(relation).iter().any(|handover| handover.is_copying()) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Makes the handovers that wait for the rows of `old` wait for those of `new` from `lsn_min` on. Returns their
+    /// sinks, which need no second handover.
+    fn redirect_all(&self, old: &Arc<SharedView>, new: &Arc<SharedView>, lsn_min: Lsn) -> Vec<Uuid> {
+        let mut waiting = self.list();
+        waiting.retain(|handover| handover.redirect(old, new, lsn_min, None));
+        waiting.iter().map(|handover| handover.subject.sink).collect()
+    }
+
     /// Registers a handover, and starts its thread. Does nothing if the sink has no commit before the switch, if only
-    /// other members keep one of the relations, or if the old rows can have erased values.
+    /// other members keep one of the relations, or if the old rows can have erased values and the sink can do without
+    /// them. The caller must hold the lock `changing`.
     fn start(
         &self,
         input: NewInput,
@@ -163,7 +236,7 @@ impl Handovers {
         open_run: Option<Arc<OpenRun>>,
         options: &ViewOptions,
     ) {
-        let NewInput { sink, sink_name, old_state, new_state, at } = input;
+        let NewInput { sink, sink_name, old_state, new_state, at, is_required, is_rebuilt } = input;
         let Some(position) = self.position_of(sink_name).filter(|position| *position < at) else { return };
         if old.is_elsewhere() || new.is_elsewhere() {
             return;
@@ -171,31 +244,25 @@ impl Handovers {
 
         let earlier = self.find(sink, &old_state).filter(|earlier| position < earlier.subject.at);
         // The handover copies old rows, so it records their topics and the last erasure that they reflect. A later
-        // erasure in one of these topics removes it.
-        let mut subject = Subject { sink, input: new_state, at, topics: Default::default(), free_of_erased_up_to: at };
-        let catalog = self.shard.catalog();
-        for relation in old.with_all_upstreams() {
-            subject.topics.extend(relation.status.details().names.keys());
-            // A table does not report its topic while a migration makes it open again.
-            subject
-                .topics
-                .extend(relation.table.as_ref().and_then(|table| catalog.topic(&table.topic)).map(|topic| topic.id));
-        }
-        subject.free_of_erased_up_to = match old.is_table {
-            true => self.shard.erasures().last_lsn(),
+        // erasure in one of these topics removes it, or waits for its removal.
+        let applied_erasure = || Some(old.published.read().as_ref()?.table.as_ref()?.identity.erased);
+        let free_of_erased_up_to = match old.is_table {
+            true => applied_erasure().filter(|_| is_rebuilt).unwrap_or_else(|| self.shard.erasures().last_lsn()),
             false => old.registration.free_of_erased_up_to().max(old.links().origin),
         };
+        let topics = self.topics_of(old);
+        let mut subject = Subject { sink, input: new_state, at, topics, free_of_erased_up_to, is_required };
         if let Some(earlier) = &earlier {
             subject.topics.extend(&earlier.subject.topics);
             subject.free_of_erased_up_to = subject.free_of_erased_up_to.min(earlier.subject.free_of_erased_up_to);
         }
-        if subject.has_erased_rows(&self.shard.erasures()) {
+        if !is_required && subject.has_erased_rows(&self.shard.erasures()) {
             return;
         }
 
         let dir = self.dir.join(Uuid::new_v4().to_string());
-        let awaited_run = Mutex::new(open_run.is_some().then(|| Arc::clone(new)));
-        let handover = Arc::new(Handover { subject, dir, state: Mutex::new(State::Computing), awaited_run });
+        let awaited = is_rebuilt.then(|| AwaitedRows { run: Arc::clone(new), lsn_min: at });
+        let handover = Arc::new(Handover::new(subject, dir, State::Computing, awaited));
         self.all.lock().push((Arc::clone(&handover), Arc::downgrade(old)));
 
         // The hold makes `old` keep its changes until the thread has copied them.
@@ -210,32 +277,74 @@ impl Handovers {
         }
     }
 
-    /// Whether a handover is being computed. With `old`, only those count that read the rows of that relation. One that
-    /// waits for a view to be built again never counts, because that lasts as long as its source is paused.
+    /// The topics from which the rows of `relation` are computed.
+    fn topics_of(&self, relation: &Arc<SharedView>) -> BTreeSet<TopicId> {
+        let catalog = self.shard.catalog();
+        let mut topics = BTreeSet::<TopicId>::new();
+        for read in relation.with_all_upstreams() {
+            topics.extend(read.status.details().names.keys());
+            // A table does not report its topic while a migration makes it open again.
+            topics.extend(read.table.as_ref().and_then(|table| catalog.topic(&table.topic)).map(|topic| topic.id));
+        }
+        topics
+    }
+
+    fn first_erasure_after(&self, lsn: Lsn, relation: &Arc<SharedView>) -> Option<Lsn> {
+        let topics = self.topics_of(relation);
+        let erasures = self.shard.erasures();
+        let mut later = erasures.iter().filter(|erasure| erasure.lsn > lsn);
+        later.find(|erasure| erasure.rules.iter().any(|rule| topics.contains(&rule.topic))).map(|erasure| erasure.lsn)
+    }
+
+    /// Whether a handover is being computed. With `old`, only those count that still read the rows of that relation. One
+    /// that waits for a view to be built again does not count, because that lasts as long as its source is paused.
     pub fn is_computing(&self, old: Option<&Arc<SharedView>>) -> bool {
-        self.all.lock().iter().any(|(handover, own)| {
-            let awaits_run = handover.awaited_run.lock().is_some();
-            !awaits_run
-                && matches!(handover.state(), State::Computing)
-                && old.is_none_or(|old| own.as_ptr() == Arc::as_ptr(old))
+        old.map_or_else(|| self.list(), |old| self.reading(old)).iter().any(|handover| {
+            let awaits_rows = handover.awaited.lock().is_some();
+            (!awaits_rows || handover.is_copying()) && matches!(handover.state(), State::Computing)
         })
     }
 
     /// Removes those whose sinks have passed them, or were dropped.
     pub fn remove_passed(&self, definitions: &SqlCatalog) {
+        let _changing = self.changing.lock();
         self.remove_where(|handover| {
             let Some(sink) = definitions.sinks().find(|sink| sink.id == handover.subject.sink) else { return true };
+            // A later handover of the sink can still need the changes of this one.
+            let is_copied = self.of_sink(sink.id).iter().any(|other| other.is_copying());
+            let has_passed = |lsn: Lsn| !is_copied && self.position_of(sink.name.clone()) >= Some(lsn);
             match handover.state() {
-                State::Computing => false,
-                State::Ready(changes) => self.position_of(sink.name.clone()) >= Some(changes.summary.end),
                 State::Cancelled | State::Unavailable => true,
+                // The sink can have run on another member, whose handover has ended at an earlier LSN.
+                _ if handover.subject.is_required => has_passed(handover.subject.at),
+                State::Computing => false,
+                State::Ready(changes) => has_passed(changes.summary.end),
             }
         });
     }
 
-    /// Removes those that can have erased values. Returns false if some files remain for now.
+    /// The lines for the report of an erasure, one for each handover that can have erased values and that its sink
+    /// still needs.
+    pub fn locations(&self, definitions: &SqlCatalog, erasures: &Erasures) -> Vec<LocationReport> {
+        let location = |Subject { sink, topics, free_of_erased_up_to, .. }: &Subject| {
+            let name = definitions.sinks().find(|found| found.id == *sink).map_or("", |found| found.name.as_str());
+            LocationReport {
+                place: format!("unsent changes of sink {name}"),
+                topics: topics.iter().copied().collect(),
+                done: *free_of_erased_up_to,
+                reason: "they are removed when the sink has caught up; see daybook.sinks".to_owned(),
+                ..LocationReport::default()
+            }
+        };
+
+        let all = self.list();
+        let subjects = all.iter().map(|handover| &handover.subject);
+        subjects.filter(|subject| subject.is_required && subject.has_erased_rows(erasures)).map(location).collect()
+    }
+
+    /// Removes those that can have erased values, unless their sinks require them. Returns false if some files remain for now.
     pub fn erase(&self, erasures: &Erasures) -> bool {
-        self.remove_where(|handover| handover.subject.has_erased_rows(erasures))
+        self.remove_where(|handover| !handover.subject.is_required && handover.subject.has_erased_rows(erasures))
     }
 
     /// Ends the computations, and closes the files of the others.
@@ -248,7 +357,7 @@ impl Handovers {
 
     /// Returns whether all chosen ones are gone.
     fn remove_where(&self, is_chosen: impl Fn(&Handover) -> bool) -> bool {
-        let all = Vec::from_iter(self.all.lock().iter().map(|(handover, _)| Arc::clone(handover)));
+        let all = self.list();
         let mut are_gone = true;
         for handover in all.iter().filter(|handover| is_chosen(handover)) {
             if handover.discard() {
@@ -260,6 +369,21 @@ impl Handovers {
         are_gone
     }
 
+    fn list(&self) -> Vec<Arc<Handover>> {
+        self.all.lock().iter().map(|(handover, _)| Arc::clone(handover)).collect()
+    }
+
+    fn of_sink(&self, sink: Uuid) -> Vec<Arc<Handover>> {
+        self.list().into_iter().filter(|handover| handover.subject.sink == sink).collect()
+    }
+
+    /// Those whose earlier input is `old`.
+    fn reading(&self, old: &Arc<SharedView>) -> Vec<Arc<Handover>> {
+        let all = self.all.lock();
+        let of_old = all.iter().filter(|(_, own)| own.as_ptr() == Arc::as_ptr(old));
+        of_old.map(|(handover, _)| Arc::clone(handover)).collect()
+    }
+
     /// The LSN of the last commit of a sink. While one of its tables is still being loaded, that commit is `partial`.
     fn position_of(&self, sink: String) -> Option<Lsn> {
         let progress: SinkProgress = serde_json::from_slice(&self.shard.sink(sink).progress).ok()?;
@@ -267,8 +391,27 @@ impl Handovers {
     }
 }
 
+impl Handover {
+    fn is_copying(&self) -> bool {
+        self.is_copying.load(Ordering::Acquire)
+    }
+
+    /// If it waits for the rows of `old`, makes it wait for those of `new` from `lsn_min` on, and returns true. `state` is
+    /// the name of the state of `new`, if that is another one.
+    fn redirect(&self, old: &Arc<SharedView>, new: &Arc<SharedView>, lsn_min: Lsn, state: Option<&str>) -> bool {
+        let mut guard = self.awaited.lock();
+        let Some(awaited) = guard.as_mut().filter(|awaited| Arc::ptr_eq(&awaited.run, old)) else { return false };
+        *awaited = Arc::new(AwaitedRows { run: Arc::clone(new), lsn_min: lsn_min.max(awaited.lsn_min) });
+        if let Some(state) = state {
+            *self.input.lock() = state.to_owned();
+        }
+        true
+    }
+}
+
 impl Subject {
-    fn has_erased_rows(&self, erasures: &Erasures) -> bool {
+    /// Whether the earlier input can have had values that are erased by now.
+    pub fn has_erased_rows(&self, erasures: &Erasures) -> bool {
         self.topics.iter().any(|topic| erasures.last_of(*topic) > self.free_of_erased_up_to)
     }
 }

@@ -13,14 +13,25 @@ use std::sync::Arc;
 
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
+use uuid::Uuid;
 
 use super::keyed_view::KeyedView;
-use crate::SnapshotError;
+use super::relations::state_of;
 use crate::change_history::Piece;
 use crate::columns::nullable;
 use crate::handover::{HandedChanges, State, described_columns};
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, cannot_encode};
+use crate::{SnapshotError, Views};
+
+impl Views {
+    /// Whether `sink` has got a handover to the relation of `input` since that was planned. It must then plan it again.
+    pub fn has_new_handover(&self, sink: Uuid, input: &KeyedView) -> bool {
+        let state = self.definitions().get(&input.view.name()).and_then(|stored| state_of(stored));
+        let latest = state.and_then(|state| self.handovers().find(sink, &state));
+        latest.is_some_and(|latest| input.handover.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &latest)))
+    }
+}
 
 impl KeyedView {
     /// Fails with [`SnapshotError::NotYet`] while the difference to the earlier input of the sink is being computed.
@@ -31,6 +42,11 @@ impl KeyedView {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the changes up to `lsn` are only sent together with later ones, so that the sink cannot commit that LSN.
+    pub fn combines_steps_at(&self, lsn: Lsn) -> bool {
+        self.continues_earlier_input && lsn < self.successors_from
     }
 
     /// What [`Self::identity`] has returned for the earlier inputs of the sink that had the same columns.
@@ -55,7 +71,8 @@ impl KeyedView {
 
         // With other columns, the earlier steps have only the keys of the present rows. `successors_from` therefore
         // makes the sink take them together with the switch, and look up their rows in the new relation.
-        if summary.common_columns.is_some() {
+        // After an erasure, that also keeps the sink from sending the erased values that those steps can have.
+        if summary.common_columns.is_some() || summary.subject.has_erased_rows(&self.view.shared.shard.erasures()) {
             self.successors_from = self.successors_from.max(summary.end);
         }
         self.continues_earlier_input = lsn < summary.subject.at;

@@ -154,6 +154,8 @@ impl Views {
         let reasons = self.rebuild_outdated(&survey, &mut proposals.definitions);
         let mut locations = self.state_locations(&survey, reasons, &mut remembered.done);
         locations.extend(self.clean_outputs(&survey));
+        self.handovers().remove_passed(&self.definitions());
+        locations.extend(self.handovers().locations(&survey.definitions, &survey.erasures));
         locations.extend(
             survey
                 .derived_tables()

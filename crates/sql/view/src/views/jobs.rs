@@ -108,6 +108,7 @@ impl Inner {
             options: ViewOptions { other_members, ..self.options.clone() },
             memory: self.memory.share(),
             wake_ups: Arc::clone(&self.wake_ups),
+            handovers: Arc::clone(&self.handovers),
             earliest_step_end: Mutex::new(Lsn(0)),
             must_compare_inputs: false.into(),
         };

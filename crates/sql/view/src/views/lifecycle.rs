@@ -45,7 +45,7 @@ impl Views {
             node: shard.node(),
             started: shard.applied(),
             log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
-            handovers: Handovers::new(dir.join(HANDOVERS), shard.clone()),
+            handovers: Arc::new(Handovers::new(dir.join(HANDOVERS), shard.clone())),
             definitions,
             owner_check: Arc::default(),
             erase_in_sessions: Mutex::default(),

@@ -13,6 +13,10 @@
 //! For example, `id` changes from `int` to `bigint`. The old row `(7, 'new')` then equals the new row `(7, 'new')`, and
 //! is not sent. If an old value does not fit its new type exactly, the computation fails.
 //!
+//! An *erasure*, which removes a person's data, needs the same procedure. It makes a table drop its changes, and a view
+//! discard its state or get a replacement. The old and the next run can then be the same job, which waits for step 2.
+//! If the new rows are discarded too before step 4 has ended, that step is repeated with their successors.
+//!
 //! `Computation::run` (`compute.rs`) calls `compute_for_next_run` on the thread of the handover. `self.old` is the old
 //! run, and the `Writer` stores each change as a numbered *piece*.
 
@@ -24,17 +28,18 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 
-use super::{Computation, PieceHead, Writer, blocked};
+use super::{Computation, PieceHead, Writer, blocked, new_rows};
 use crate::change_history::decode_change;
 use crate::columns::{batch_of, converted, nullable};
 use crate::error::SnapshotError;
-use crate::handover::{HandedChanges, Summary, described_columns};
+use crate::handover::{HandedChanges, Subject, Summary, described_columns};
 use crate::links::REPLACED_KEPT;
 use crate::published::Published;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, cannot_encode, state_failed};
 use crate::shared::{SharedView, Stop};
 use crate::snapshot::Snapshot;
+use crate::upstream::before;
 
 /// A run that has a successor. It is closed when the last handover has dropped this value.
 pub(in crate::handover) struct OpenRun(pub Arc<SharedView>);
@@ -46,11 +51,14 @@ impl Drop for OpenRun {
 }
 
 impl Computation {
-    pub(super) fn compute_for_next_run(&self, open_run: Arc<OpenRun>) -> Result<HandedChanges, RunError> {
+    pub(super) fn compute_for_next_run(&self, open_run: Option<Arc<OpenRun>>) -> Result<HandedChanges, RunError> {
         // The next run cannot begin meanwhile, so the wait for the old one has a limit.
         let deadline = Instant::now() + REPLACED_KEPT;
-        let frozen = self.read_old(Lsn(0), deadline, Published::frozen)?;
+        let mut frozen = self.read_old(Lsn(0), deadline, Published::frozen)?;
+        // The records of a table would keep its store open, and an erasure may have to open it again.
+        frozen.table = None;
         let last = frozen.lsn;
+        let unchanged_until = self.unchanged_until(last);
         // `earlier` is a previous handover that the sink has not passed either. If its switch is after `last`, it would
         // wait for the old run, which no longer advances.
         if self.earlier.as_ref().is_some_and(|earlier| last < earlier.subject.at) {
@@ -59,7 +67,7 @@ impl Computation {
 
         let earlier = self.earlier_changes()?;
         let mut writer = Writer::new(self, &self.old.schema, earlier.as_deref())?;
-        let position = writer.copy_earlier_steps(earlier.as_deref(), last)?;
+        let position = writer.copy_earlier_steps(earlier.as_deref(), unchanged_until)?;
         let pieces = self.read_old(last, deadline, |published| {
             let later = published
                 .window
@@ -70,23 +78,13 @@ impl Computation {
         for piece in pieces {
             writer.add(PieceHead::of(&piece), &self.old.load(&piece)?.batch)?;
         }
-        self.hold.release();
+        self.end_copying();
         drop(open_run);
 
-        let (new, new_rows) = self.rows_of_next_run()?;
-        let end = new_rows[0].lsn;
-        let old_schema = nullable(&self.old.schema);
-        let new_schema = nullable(&new.schema);
-        writer.change_types(&new_schema)?;
-
-        let convert = |rows: Result<RecordBatch, SnapshotError>| -> Result<RecordBatch, SnapshotError> {
-            with_types(&rows?, &old_schema, &new_schema).map_err(|error| self.old.unreadable(error))
-        };
-        let old_rows = self.old.snapshot_of(&frozen, last).map_err(blocked)?;
-        writer.compare(last, old_rows.map(convert), new_rows)?;
-
+        let (new, end) = self.compare_with_awaited(&mut writer, &frozen, unchanged_until)?;
+        let input = self.handover.input.lock().clone();
         let summary = Summary {
-            subject: self.handover.subject.clone(),
+            subject: Subject { input, ..self.handover.subject.clone() },
             oldest: self.position,
             end,
             columns: described_columns(&new.schema),
@@ -124,28 +122,67 @@ impl Computation {
         }
     }
 
-    /// Waits for the first of the later runs that becomes readable. Returns it with two scans of its rows.
-    fn rows_of_next_run(&self) -> Result<(Arc<SharedView>, [Snapshot; 2]), RunError> {
-        loop {
-            let new = self.handover.awaited_run.lock().clone().expect("only this function ends the wait");
-            new.request(self.handover.subject.at);
-            let rows = self.new_rows(&new);
+    /// The last LSN before the switch up to which the old rows of the LSN `lsn` stay the same. A sink does not wait for
+    /// an idle table, so its position can be after `lsn`.
+    fn unchanged_until(&self, lsn: Lsn) -> Lsn {
+        let Subject { topics, at, .. } = &self.handover.subject;
+        let Some(cuts) = self.old.shard.cuts_after(lsn, topics.iter().copied().collect(), 1) else { return lsn };
+        before(cuts.first().map_or(*at, |cut| cut.lsn.min(*at))).max(lsn)
+    }
 
-            let mut awaited = self.handover.awaited_run.lock();
-            let is_awaited = awaited.as_ref().is_some_and(|run| Arc::ptr_eq(run, &new));
-            match rows {
-                _ if !is_awaited => {}
-                Ok(rows) => {
-                    *awaited = None;
-                    return Ok((new, rows));
-                }
+    /// Waits until the awaited rows can be read, and stores the step to them from the `old` rows, which are those of the
+    /// LSN `after`. Returns the relation that has them, and their LSN.
+    fn compare_with_awaited(
+        &self,
+        writer: &mut Writer<'_>,
+        old: &Published,
+        after: Lsn,
+    ) -> Result<(Arc<SharedView>, Lsn), RunError> {
+        let copied = writer.heads.len();
+        loop {
+            let awaited = self.handover.awaited.lock().clone().expect("only this function ends the wait");
+            let new = &awaited.run;
+            new.request(new.shard.applied());
+            let compared = match new_rows(new, awaited.lsn_min) {
                 // A further migration can end a stall.
-                Err(SnapshotError::NotYet { .. } | SnapshotError::Stalled { .. }) => {}
-                Err(error) => return Err(blocked(error)),
+                Err(SnapshotError::NotYet { .. } | SnapshotError::Stalled { .. }) => None,
+                Err(error) => Some(Err(blocked(error))),
+                Ok(scans) => {
+                    writer.heads.truncate(copied);
+                    Some(self.compare_converted(writer, (old, after), &new.schema, scans))
+                }
+            };
+
+            // If other rows are awaited by now, the compared ones are being discarded, and the comparison is repeated.
+            if let Some(end) = compared
+                && self.handover.awaited.lock().take_if(|present| Arc::ptr_eq(present, &awaited)).is_some()
+            {
+                return Ok((Arc::clone(new), end?));
             }
-            drop(awaited);
             self.pause()?;
         }
+    }
+
+    /// Gives the stored changes and the `old` rows the types of `schema`, and stores the step to the rows of `scans`.
+    /// Returns the LSN of those.
+    fn compare_converted(
+        &self,
+        writer: &mut Writer<'_>,
+        (old, after): (&Published, Lsn),
+        schema: &Schema,
+        scans: [Snapshot; 2],
+    ) -> Result<Lsn, RunError> {
+        let end = scans[0].lsn;
+        let old_schema = nullable(&self.old.schema);
+        let new_schema = nullable(schema);
+        writer.change_types(&new_schema)?;
+
+        let convert = |rows: Result<RecordBatch, SnapshotError>| -> Result<RecordBatch, SnapshotError> {
+            with_types(&rows?, &old_schema, &new_schema).map_err(|error| self.old.unreadable(error))
+        };
+        let old_rows = self.old.snapshot_of(old, old.lsn).map_err(blocked)?;
+        writer.compare(after, old_rows.with_erased_rows().map(convert), scans)?;
+        Ok(end)
     }
 }
 

@@ -343,6 +343,11 @@ impl Output<'_> {
             || !self.is_changelog() && self.definition.sink().is_ok_and(SinkDefinition::requires_appends)
     }
 
+    /// Whether it is a sink with `load = 'false'`.
+    pub fn skips_load(&self) -> bool {
+        self.definition.sink().is_ok_and(SinkDefinition::skips_load)
+    }
+
     fn is_changelog(&self) -> bool {
         self.definition.kind == DefinitionKind::MaterializedView
     }
@@ -451,8 +456,10 @@ fn last_handled(
 /// that is reported separately.
 fn remains(survey: &Survey, sink: &SinkDefinition, upserts: bool) -> Option<String> {
     match sink.written_topic() {
-        _ if upserts => (survey.sink_keeps_earlier_rows)(&sink.kind)
-            .then(|| "it gets the current rows, but can keep earlier ones; remove them there".to_owned()),
+        _ if upserts => (survey.sink_keeps_earlier_rows)(&sink.kind).then(|| {
+            let sent = if sink.skips_load() { "the rows that change" } else { "the current rows" };
+            format!("it gets {sent}, but can keep earlier ones; remove them there")
+        }),
         // The topic is derived from the input of the sink, and is reported as a location of its own.
         Some(_) => None,
         None => Some("appended rows stay; remove them there".to_owned()),

@@ -120,12 +120,15 @@ impl Views {
             } else if let Some(output) = output.map(|at| outputs.remove(at)) {
                 plan.unreached.extend(self.abandoned_data(&survey, &output).map(|data| (data.location, data.reason)));
                 let appends = output.appends();
+                let skips_load = output.skips_load();
                 let remains = self.foreign_records(&output).or(output.remains);
                 let cleaned = output.topic.filter(|_| remains.is_none());
                 let effect = match (&cleaned, output.view) {
                     (Some(_), None) => "is refreshed, and keeps its tombstones for delete.retention.ms",
+                    (Some(_), _) if skips_load => "fails until ALTER SINK … RELOAD allows it to write all current rows",
                     (Some(_), _) => "keeps only the current rows, and its tombstones for delete.retention.ms",
                     (None, Some(_)) if appends => "its parked rows must be delivered or skipped",
+                    (None, Some(_)) if skips_load => "gets the rows that change",
                     (None, Some(_)) => "keeps only the current rows",
                     (None, None) => "its parked rows lose their data",
                 };
