@@ -66,5 +66,7 @@ def test_a_table_that_its_source_cannot_read_delays_the_others_only_for_a_minute
             wait_until(lambda: app.sql(STATUS), lambda: app.replica.sql("TABLE orders"), seconds_max=300)
             assert "continue without public.events" in app.sql(STATUS)[0][1]
 
+        # The source tries a stopped table again after a pause, and WAIT FOR SOURCE fails until then.
+        app.wait_for_rows("SELECT count(*) FROM daybook.source_tables WHERE reason IS NOT NULL", [(0,)])
         app.wait()
         app.expect_equal("orders", "events")
