@@ -181,13 +181,14 @@ def send_only_changes(app, sink, source):
     return receiver
 
 
-def test_a_new_type_in_its_view_fails_a_sink_without_loads_with_the_cause():
+def test_a_type_that_old_values_do_not_fit_fails_a_sink_without_loads_with_the_cause():
     with Deployment() as app:
         capture_orders(app)
+        app.migrate("UPDATE orders SET amount = 100000 WHERE id = 2")
         app.sql("CREATE MATERIALIZED VIEW amounts AS SELECT id, amount FROM orders")
         receiver = send_only_changes(app, "feed", "amounts")
 
-        app.migrate("ALTER TABLE orders ALTER amount TYPE bigint", "UPDATE orders SET amount = 5000000000 WHERE id = 2")
+        app.migrate("ALTER TABLE orders ALTER amount TYPE smallint USING least(amount, 9)")
         app.wait_for_rows("SELECT state FROM daybook.sinks", [("failed",)])
         [(error,)] = app.sql("SELECT last_error FROM daybook.sinks")
         assert 'view "amounts"' in error and "changes the type of a column" in error and "RELOAD" in error, error
@@ -195,7 +196,7 @@ def test_a_new_type_in_its_view_fails_a_sink_without_loads_with_the_cause():
 
         app.sql("ALTER SINK feed RELOAD")
         app.wait_for_rows("SELECT state FROM daybook.sinks", [("running",)])
-        assert delivered(app, receiver) == [("upserted", 1, 1), ("upserted", 2, 5000000000), ("upserted", 3, 3), ("upserted", 4, 4)]
+        assert delivered(app, receiver) == [("upserted", 1, 1), ("upserted", 2, 9), ("upserted", 3, 3), ("upserted", 4, 4)]
 
 
 def test_a_new_type_does_not_stop_a_sink_of_the_table_or_behind_a_view_that_casts():
