@@ -98,11 +98,24 @@ def test_the_files_of_many_partitions_and_tables_fit_beside_the_connections():
         records = [{"partition": partition, "value": {"text": "x"}} for partition in range(FILES_MAX)]
         app.http("POST", "/topics/wide/records", json={"records": records}).raise_for_status()
 
-        # These tables need more than the reserve of the SQL process, so the sessions get less than their share.
+        # A small table keeps no file open, so the sessions get their whole share.
         for number in range(100):
             app.sql(f"CREATE TABLE t{number} (id int PRIMARY KEY)", f"INSERT INTO t{number} VALUES (1)")
         sessions = open_until_refused(stack, lambda _: app.connect())
-        assert 15 <= len(sessions) < 250, len(sessions)
+        assert 250 <= len(sessions) <= FILES_MAX // 2, len(sessions)
+        app.check_storage(sessions[0])
+
+
+class CrowdedServer(SmallServer):
+    """Both processes inherit 250 open files. They stand for those of large tables, which would take long to fill."""
+
+    launcher = (*SmallServer.launcher, "bash", "-c", 'for _ in $(seq 250); do exec {file}</dev/null; done; exec "$@"', "bash")
+
+
+def test_sessions_get_less_than_their_share_if_storage_needs_more_than_its_reserve():
+    with CrowdedServer(SETTINGS) as app, contextlib.ExitStack() as stack:
+        sessions = open_until_refused(stack, lambda _: app.connect())
+        assert 15 <= len(sessions) < 200, len(sessions)
         app.check_storage(sessions[0])
 
 
