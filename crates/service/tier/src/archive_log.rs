@@ -105,13 +105,15 @@ impl Archiver {
         }
     }
 
-    /// Continues after the last part or the last restore point. If the WAL has neither, a new restore point is needed.
+    /// Continues after the last part, or else after the first later restore point that the WAL has. The last restore point
+    /// would leave a gap, because this leader can already have stored one. If the WAL has none, a new one is needed.
     fn find_start(&self) -> Result<(Term, Lsn), TierError> {
         let bucket = &self.tier.bucket;
         let part = LogPart::list(bucket)?.last().map(|part| part.last);
-        let point = Listing::read(bucket)?.points.last().map(|point| point.entry);
+        let points = Listing::read(bucket)?.points;
+        let later_points = points.iter().map(|point| point.entry).filter(|entry| Some(*entry) > part);
         if !self.tier.has_other_history.swap(false, Ordering::AcqRel)
-            && let Some(entry) = part.into_iter().chain(point).find(|entry| self.entry(entry.1) == Some(*entry))
+            && let Some(entry) = part.into_iter().chain(later_points).find(|entry| self.entry(entry.1) == Some(*entry))
         {
             return Ok(entry);
         }
