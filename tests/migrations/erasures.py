@@ -138,7 +138,7 @@ def test_the_readers_of_a_table_lose_an_erased_row_without_a_tombstone():
         app.capture(skip="delete")
         app.replicate()
         app.sql("CREATE MATERIALIZED VIEW names AS SELECT name FROM t", "SELECT * FROM names")
-        erase = ["erase", "--topic", "app.public.t", "--key"]
+        erase = ["erase", "--assume-deleted", "--topic", "app.public.t", "--key"]
 
         with app.connect() as session:
             session.execute("BEGIN; DECLARE c CURSOR FOR SUBSCRIBE (SELECT * FROM t WHERE id = 1) WITH (RESUME)")
