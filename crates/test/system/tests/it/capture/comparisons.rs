@@ -36,13 +36,13 @@ const OTHERS: &[&str] = &[
     "SELECT x FROM t, unnest(levels) x ORDER BY x",
     "SELECT id, host < '9.9.9.9', greatest(level, 'low') FROM t ORDER BY host, id",
     "SELECT DISTINCT level FROM t ORDER BY level",
+    "SELECT array_agg(DISTINCT level ORDER BY level) FROM t",
     "SELECT row_to_json(t)::jsonb FROM t ORDER BY id",
 ];
 const REFUSED: &[&str] = &[
     "SELECT login ~ 'A' FROM t",
     "SELECT position('A' IN login) FROM t",
     "SELECT level > ANY (levels) FROM t",
-    "SELECT array_agg(DISTINCT level ORDER BY level) FROM t",
 ];
 
 #[tokio::test(flavor = "multi_thread")]
