@@ -116,6 +116,9 @@ fn google(bucket: &str, options: &BucketOptions, identity: Identity, retry: Retr
         builder = builder.with_bearer_token(&token.0);
     }
 
+    // Deleting in batches needs Google's JSON API. All other requests use the XML API, and an endpoint can have only that.
+    builder = builder.with_disable_bulk_delete(true);
+
     // The library's message can quote the key.
     let invalid = "cannot read the credentials for Google; use the JSON key of a service account";
     let store = builder.with_bucket_name(bucket).with_retry(retry).build();
