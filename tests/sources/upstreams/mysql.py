@@ -324,6 +324,8 @@ class Scenarios(Answers, Withholding, CapturedDatabase):
             rows = self.daybook.sql(f"SELECT value FROM records('{self.database}.total') WHERE value IS NOT NULL")
             return {json.loads(row["value"])["total"] for row in rows}
 
+        # The changelog creates its topic in the background.
+        wait_until("the topic", lambda: self.daybook.sql(f"SELECT name FROM daybook.topics WHERE name = '{self.database}.total'"))
         wait_until(totals, lambda: totals() == {6})
         self.pause()
         self.sql("""ALTER TABLE t DROP PARTITION old; UPDATE t SET n = 11 WHERE id = 3;
