@@ -29,7 +29,7 @@ class ControlChecks:
         refuses(sql, 'ALTER MATERIALIZED VIEW "(sink) summed" RENAME TO other', "reserved")
         refuses(sql, "ALTER SINK summed SET (key = 'n')", "cannot be changed")
         refuses(sql, "ALTER SINK summed SET (color = 'red')", "color")
-        refuses(sql, "BEGIN; DROP SINK summed", "transaction")
+        refuses(sql, "BEGIN; ALTER SINK summed PAUSE", "transaction")
 
         sql(f"ALTER MATERIALIZED VIEW {table.view} RENAME TO renamed")
         table.view = "renamed"
