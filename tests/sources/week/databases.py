@@ -259,7 +259,14 @@ class BinlogDatabase(Database):
         """Creates a table with the name of the partition, and at the end exchanges their rows."""
         self.sql(f"CREATE TABLE payments_{month} LIKE payments", f"ALTER TABLE payments_{month} REMOVE PARTITIONING")
         yield
-        self.sql(f"ALTER TABLE payments EXCHANGE PARTITION payments_{month} WITH TABLE payments_{month}")
+        exchange = f"ALTER TABLE payments EXCHANGE PARTITION payments_{month} WITH TABLE payments_{month}"
+        try:
+            self.sql(exchange)
+        except pymysql.OperationalError as error:
+            # MySQL adds and drops a column without writing the rows again, and then refuses an exchange until it has.
+            if "INSTANT COLUMN" not in str(error):
+                raise
+            self.sql("ALTER TABLE payments FORCE", exchange)
 
     def drop_partition(self, month):
         self.sql(f"ALTER TABLE payments DROP PARTITION payments_{month}")
