@@ -20,6 +20,8 @@ class BinlogServer(Server):
     def start(self, *more):
         data = self.directory / "data"
         options = ["--no-defaults", f"--user={getpass.getuser()}", f"--datadir={data}", "--innodb-doublewrite=0", "--innodb-flush-log-at-trx-commit=2"]
+        # A starting server removes the temporary tables in this directory, and another MariaDB that uses them then crashes.
+        options.append(f"--tmpdir={self.directory}")
         if is_new := not data.exists():
             self.directory.mkdir(exist_ok=True)
             self.initialize(options)
