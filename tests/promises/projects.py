@@ -267,6 +267,19 @@ def test_a_dumped_folder_is_adopted_and_deployed_elsewhere():
         other.expect("SELECT * FROM named", [("ann", 1)])
 
 
+def test_a_dumped_folder_has_the_tables_of_a_dropped_source():
+    with SignedIn() as app:
+        app.upstream.sql("CREATE TABLE people (id uuid PRIMARY KEY, name varchar(20), born timestamptz, score numeric(5, 2))")
+        app.capture()
+        app.sql("DROP SOURCE app")
+
+        project = Project(app, "")
+        shutil.rmtree(project.path)
+        app.run("dump", "--folder", project.path)
+        app.run("test", project.path)
+        assert project.apply() == ["adopt table people"]
+
+
 def test_tests_need_no_server_and_set_the_clock():
     project = Project(None, """
         CREATE SOURCE app FROM POSTGRES (connection = '${NOT_SET}') FOR ALL TABLES;

@@ -283,7 +283,7 @@ impl Dump<'_> {
 
     /// The source that still fills `table`, which means that its options select (`takes`) the upstream table. The table
     /// knows its source by the `first_name`, which a rename does not change.
-    fn source_of(&self, table: &CapturedTable) -> Option<&SourceDefinition> {
+    pub(super) fn source_of(&self, table: &CapturedTable) -> Option<&SourceDefinition> {
         let kinds = &self.session.shared.options.source_kinds;
         let mut sources = self.definitions.of_kind(DefinitionKind::Source).filter_map(|item| item.source(kinds).ok());
         let source = sources.find(|source| source.first_name() == table.source && !table.is_missing)?;

@@ -58,7 +58,11 @@ impl Dump<'_> {
         for (user, _) in access.users().filter(|(user, _)| named.contains(&user[..])) {
             self.statement(&format!("CREATE USER IF NOT EXISTS {}", quote_identifier(user)));
         }
-        all.iter().filter(|(_, item)| item.captured().is_some()).try_for_each(|(_, table)| self.stand_in(table))
+
+        // A table whose source was dropped is declared over its topic, so a test can create it.
+        let has_source = |item: &CatalogItem| item.captured().is_some_and(|table| self.source_of(table).is_some());
+        let captured = Vec::from_iter(all.iter().filter(|(_, item)| has_source(item)));
+        captured.into_iter().try_for_each(|(_, table)| self.stand_in(table))
     }
 
     /// An ordinary table with the columns of a captured one (which a source copies from another database), into which a

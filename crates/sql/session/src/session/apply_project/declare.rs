@@ -235,15 +235,19 @@ impl Deployment<'_> {
 
     async fn alter_table(&mut self, statement: &Statement, existing: &CatalogItem) -> Result<(), SqlError> {
         let state = &self.session.state;
-        // The project cannot alter a table that a source fills, or one that the user may not see. The plain statement
-        // reports that the name is taken.
-        if existing.captured().is_some() || !state.privileges.sees(existing) {
+        // The project cannot alter a table that the user may not see. The plain statement reports that the name is taken.
+        if !state.privileges.sees(existing) {
             return self.execute(statement).await;
         }
         let parsed = resolved_table(&state.resolver(), &CreateTable::parse(&statement.text)?, &existing.name)?;
         let wanted = parsed.split_unique()?.0.split_row_options()?.0;
 
+        // The same applies to a table of a source, unless the statement declares it over its topic. A dump does that
+        // after the source was dropped.
         let present = existing.table()?;
+        if existing.captured().is_some() && wanted.definition.topic != present.topic {
+            return self.execute(statement).await;
+        }
         if let Some((own, declared)) = present.own_topic.as_ref().zip(wanted.definition.own_topic.as_ref()) {
             let partitions = (declared.partitions != own.partitions).then(|| declared.partitions.to_string());
             let configs =
