@@ -31,7 +31,9 @@ def dump(url, *options):
     # pg_dump refuses a server with a later version than its own.
     script = run(install.conda("postgresql=17") / "bin" / "pg_dump", "--schema-only", "--no-owner", *options, url)
     # These lines have a random key, or a setting that earlier servers lack.
-    return re.sub(r"^(\\(un)?restrict|SET transaction_timeout).*\n", "", script, flags=re.MULTILINE)
+    script = re.sub(r"^(\\(un)?restrict|SET transaction_timeout).*\n", "", script, flags=re.MULTILINE)
+    # PostgreSQL 15.20 gives each column this option, with a number that differs between two databases.
+    return re.sub(r"^ALTER TABLE .* SET \(pg_attver=\d+\);\n", "", script, flags=re.MULTILINE)
 
 
 def restore(script, database):
