@@ -56,9 +56,7 @@ impl Worker {
             // Retention keeps the records that the tables and views in the last restore point have not read. Their
             // checkpoints can advance without a new entry, and a new restore point then lets retention continue.
             let is_awaited = self.tier.views.get().is_some_and(|views| views.holds().is_ahead_of_bucket());
-            point_term < term
-                || is_before_gap
-                || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_rows))
+            point_term < term || is_before_gap || (is_old && (lsn < self.shard.applied() || is_awaited || has_old_rows))
         });
         let damage = self.tier.uploader.lock().damaged.len();
         // A new point is also due when more chunks are known to be damaged, or an operator has given up another data

@@ -39,11 +39,8 @@ const OTHERS: &[&str] = &[
     "SELECT array_agg(DISTINCT level ORDER BY level) FROM t",
     "SELECT row_to_json(t)::jsonb FROM t ORDER BY id",
 ];
-const REFUSED: &[&str] = &[
-    "SELECT login ~ 'A' FROM t",
-    "SELECT position('A' IN login) FROM t",
-    "SELECT level > ANY (levels) FROM t",
-];
+const REFUSED: &[&str] =
+    &["SELECT login ~ 'A' FROM t", "SELECT position('A' IN login) FROM t", "SELECT level > ANY (levels) FROM t"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_and_views_compare_as_postgres_does() {
