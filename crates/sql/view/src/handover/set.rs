@@ -215,6 +215,11 @@ impl Handovers {
         while self.reading(relation).iter().any(|handover| handover.is_copying()) && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
         }
+
+        // A copy that continued after the discard would lack the erased keys. Without the handover, its sink fails.
+        for late in self.reading(relation).iter().filter(|handover| handover.is_copying()) {
+            late.discard();
+        }
     }
 
     /// Makes the handovers that wait for the rows of `old` wait for those of `new` from `lsn_min` on. Returns their
