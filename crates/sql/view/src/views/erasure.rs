@@ -162,6 +162,10 @@ impl Views {
                 .map(|(name, topic)| location_report(name, vec![topic], survey.erasures.last_lsn(), "")),
         );
         locations.extend(self.remove_tombstones(&survey, &mut remembered.with_tombstones, &mut proposals.erasures));
+        // A stop closes the handovers but keeps their files, so the list can be incomplete.
+        if self.inner.running.lock().is_closed {
+            return Proposals::default();
+        }
         self.shard().report_locations(REPORTER.to_owned(), locations);
 
         if self.shard().follows() { Proposals::default() } else { proposals }

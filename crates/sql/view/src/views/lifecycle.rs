@@ -100,9 +100,10 @@ impl Views {
         let inner = Arc::clone(&self.inner);
         let ended = tokio::task::spawn_blocking(move || {
             inner.options.column_cache.stop_work();
+            // This comes first, so that a running round of erasures does not take the closed handovers for removed ones.
+            inner.running.lock().is_closed = true;
             inner.handovers.close();
             let mut set = inner.running.lock();
-            set.is_closed = true;
             // Replaced and temporary views do not continue after a restart, so their states are removed. The others
             // keep theirs, and `stop` says whether they take a checkpoint first.
             let replaced = std::mem::take(&mut set.replaced);
