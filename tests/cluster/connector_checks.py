@@ -73,7 +73,8 @@ class Pipeline:
         self.postgres = postgres
         connection = f"connection = '{url_of(postgres)}'"
         sql(postgres, "CREATE TABLE stock (id int PRIMARY KEY, n int); INSERT INTO stock VALUES (1, 1), (2, 2), (3, 3)")
-        sql(daybook, f"CREATE SOURCE shop FROM POSTGRES ({connection}, tables = 'public.stock') FOR ALL TABLES")
+        # By default, the slot would wait for the replica, and could not get ahead of it.
+        sql(daybook, f"CREATE SOURCE shop FROM POSTGRES ({connection}, tables = 'public.stock', wal_retained_warning_bytes = '1') FOR ALL TABLES")
         sql(daybook, f"CREATE SINK stock_out FROM stock INTO POSTGRES ({connection}, table = 'stock_copy')")
         sql(daybook, "CREATE TABLE notes (id int PRIMARY KEY)")
         sql(daybook, "INSERT INTO notes VALUES (1)")
@@ -112,6 +113,10 @@ class Pipeline:
         equal(resumed, ["resumed source shop", "resumed sink notes_out", "resumed sink stock_out"])
         eventually(promoted, "SELECT id, n FROM stock ORDER BY id", [(2, 20), (3, 3), (4, 4), (5, 5)])
         self.wait_for_copy()
+
+        # Only the target has the lost note, so the sink deletes it only when the operator says so.
+        eventually(promoted, "SELECT state FROM daybook.sinks WHERE name = 'notes_out'", [("failed",)])
+        sql(promoted, "ALTER SINK notes_out RELOAD")
         eventually(self.postgres, "SELECT id FROM notes_copy ORDER BY id", [(1,), (3,)])
         equal(sql(promoted, "SELECT state, paused_by FROM daybook.sinks WHERE name = 'unused'"), [("paused", "user")])
 
