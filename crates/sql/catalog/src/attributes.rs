@@ -33,6 +33,11 @@ pub fn stored_text(statement: &str, scope: &Scope) -> String {
     Attributes { scope: scope.clone(), result: None }.text(statement)
 }
 
+/// A stored text as it is shown to a person: without the line of its attributes.
+pub fn without_attributes(text: &str) -> &str {
+    Attributes::split(text).1
+}
+
 impl Attributes {
     /// The text to store: a line with the attributes unless they are the defaults, and then `rest`. `rest` is the
     /// statement, with the binding if it has one.

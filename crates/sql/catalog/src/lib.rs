@@ -39,7 +39,7 @@ mod sink_options;
 mod sink_tables;
 mod table_retain;
 
-pub use attributes::stored_text;
+pub use attributes::{stored_text, without_attributes};
 pub use binding::{Binding, BoundInput, BoundType, Content, Origin, UNCOMMITTED};
 pub use bound_columns::ReadColumn;
 pub use catalog::{CatalogReader, SqlCatalog, has_keyed_table};

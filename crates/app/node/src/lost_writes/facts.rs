@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use daybook_command::{DefinitionKind, Permission};
 use daybook_handle::Definition;
-use daybook_sql_catalog::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY};
+use daybook_sql_catalog::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, without_attributes};
 use daybook_state::apply::DerivedState;
 use daybook_types::codec::Codec;
 use xxhash_rust::xxh3::xxh3_64;
@@ -138,8 +138,8 @@ impl Facts {
             DefinitionKind::Source | DefinitionKind::Sink | DefinitionKind::Connection => {
                 self.add(name.clone(), Effect::Neutral, definition.text.as_bytes());
             }
-            DefinitionKind::Policy => self.add_shown(name.clone(), Effect::Both, definition.text.clone()),
-            _ => self.add_shown(name.clone(), Effect::Neutral, statement_of(&definition.text).to_owned()),
+            DefinitionKind::Policy => self.add_statement(name.clone(), Effect::Both, &definition.text),
+            _ => self.add_statement(name.clone(), Effect::Neutral, statement_of(&definition.text)),
         }
 
         if let Some(owner) = &definition.owner {
@@ -167,6 +167,12 @@ impl Facts {
 
     fn add(&mut self, name: String, effect: Effect, value: &[u8]) {
         self.fingerprints.insert(name, (effect, xxh3_64(value)));
+    }
+
+    /// The attributes of a definition are compared, because they say what its names mean. They are not shown.
+    fn add_statement(&mut self, name: String, effect: Effect, text: &str) {
+        self.add(name.clone(), effect, text.as_bytes());
+        self.values.insert(name, without_attributes(text).to_owned());
     }
 
     fn add_shown(&mut self, name: String, effect: Effect, value: String) {
