@@ -14,7 +14,13 @@ from client import Record, ServerError
 
 def at_leader(query, argument):
     """librdkafka leaves it to its caller to repeat a query for offsets after a change of leader."""
-    moved = (ck.KafkaError.NOT_LEADER_FOR_PARTITION, ck.KafkaError.LEADER_NOT_AVAILABLE, ck.KafkaError._TRANSPORT)
+    moved = (
+        ck.KafkaError.NOT_LEADER_FOR_PARTITION,
+        ck.KafkaError.LEADER_NOT_AVAILABLE,
+        ck.KafkaError.FENCED_LEADER_EPOCH,
+        ck.KafkaError.UNKNOWN_LEADER_EPOCH,
+        ck.KafkaError._TRANSPORT,
+    )
     for _ in range(50):
         try:
             return query(argument, timeout=10)
