@@ -28,6 +28,10 @@ def delivered(app, sink, receiver):
     return receiver.take()
 
 
+def versions(receiver, event_type):
+    return [event["version"] for event in receiver.events if event["type"] == event_type]
+
+
 def erase_email(app):
     fields = "$.before.email,$.after.email"
     app.run("erase", "--topic", "app.public.customers", "--key", '{"id":8}', "--fields", fields)
@@ -80,6 +84,8 @@ def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():
         receivers = {sink: send_changes(app, sink, "totals") for sink in ["reloaded", "skipped"]}
         back_up(app)
         app.migrate("INSERT INTO orders VALUES (3, 9, 30)")
+        app.sql(f"WAIT FOR SINK reloaded TIMEOUT {WAIT_MS_MAX}")
+        lost_version = max(versions(receivers["reloaded"], "row.upserted"))
         for sink, receiver in receivers.items():
             assert delivered(app, sink, receiver) == [("upserted", 9, "bob", 30)]
 
@@ -97,5 +103,9 @@ def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():
 
         app.sql("ALTER SINK reloaded RELOAD", "ALTER SINK skipped SKIP ALL")
         app.wait_for_rows("SELECT state, parked_rows, last_error FROM daybook.sinks", [("running", 0, None)] * 2)
+        app.sql(f"WAIT FOR SINK reloaded TIMEOUT {WAIT_MS_MAX}")
+        # The receiver deletes the rows that are older than the load, which is only the row of the lost change.
+        load_version = max(versions(receivers["reloaded"], "load.completed"))
+        assert lost_version < load_version <= min(versions(receivers["reloaded"], "row.upserted"))
         assert delivered(app, "reloaded", receivers["reloaded"]) == [("upserted", 7, "ann", 11), ("upserted", 8, PERSON, 20)]
         assert delivered(app, "skipped", receivers["skipped"]) == []

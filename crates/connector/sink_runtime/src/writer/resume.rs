@@ -43,7 +43,8 @@ use crate::records::stable_end;
 use crate::table_progress::{LoadState, StoredTables};
 
 const LOST_CHANGES: &str = "Daybook has lost entries in a restore or a promotion, and the target can have changes from them \
-    that the sink cannot undo, because it has load = 'false'. Send all current rows with ALTER SINK … RELOAD, or accept the \
+    that the sink cannot undo, because it has load = 'false'. Send all current rows with ALTER SINK … RELOAD; at the \
+    event load.completed that follows them, the receiver must delete its rows with lower versions. Or accept the \
     difference by removing this entry of daybook.parked_rows with ALTER SINK … SKIP";
 
 impl TargetWriter {
