@@ -1,6 +1,7 @@
 """A sink with `load = 'false'` never sends all rows by itself. It continues without a load, or reports that it cannot."""
 
 from deployment import WAIT_MS_MAX, Deployment
+from harness import wait_until
 from harness.files import files_with
 from timelines import back_up, restore
 from webhooks import Receiver
@@ -109,3 +110,24 @@ def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():
         assert lost_version < load_version <= min(versions(receivers["reloaded"], "row.upserted"))
         assert delivered(app, "reloaded", receivers["reloaded"]) == [("upserted", 7, "ann", 11), ("upserted", 8, PERSON, 20)]
         assert delivered(app, "skipped", receivers["skipped"]) == []
+
+
+def test_the_rest_of_a_reload_does_not_remove_the_report_of_lost_changes():
+    with Deployment() as app:
+        capture_shop(app)
+        receiver = send_changes(app, "hook", "SOURCE app")
+        # The backup is from after the load of customers, and before the end of the load of orders.
+        receiver.down_tables = {"orders"}
+        app.sql("ALTER SINK hook RELOAD")
+        wait_until("the load of orders", lambda: receiver.has_refused)
+        assert versions(receiver, "load.completed")
+        back_up(app)
+
+        app.kill()
+        receiver.down_tables = set()
+        restore(app)
+        app.sql(f"WAIT FOR SINK hook TIMEOUT {WAIT_MS_MAX}")
+        app.wait_for_rows("SELECT state, parked_rows FROM daybook.sinks", [("running", 1)])
+
+        app.sql("ALTER SINK hook RELOAD")
+        app.wait_for_rows("SELECT state, parked_rows FROM daybook.sinks", [("running", 0)])

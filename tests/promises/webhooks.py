@@ -12,12 +12,16 @@ class Receiver:
     def __init__(self):
         self.events = []
         self.is_down = False
+        # The tables whose events get the same answer as in an outage.
+        self.down_tables = set()
+        self.has_refused = False
         receiver = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self):
                 event = json.loads(self.rfile.read(int(self.headers["content-length"])))
-                is_down = receiver.is_down
+                is_down = receiver.is_down or event.get("table") in receiver.down_tables
+                receiver.has_refused |= is_down
                 if not is_down:
                     receiver.events.append(event)
                 self.send_response(503 if is_down else 200)

@@ -60,7 +60,8 @@ pub(crate) enum RowId {
     EmptiedTarget,
     /// Not a row. It reports that the topic was deleted with undelivered records, and can only be skipped.
     DeletedTopic,
-    /// Not a row. It reports that the target can have changes which a restore has lost. A skip or a load removes it.
+    /// Not a row. It reports that the target can have changes which a restore has lost. A skip removes it, and so
+    /// does a load of all tables.
     LostChanges,
 }
 

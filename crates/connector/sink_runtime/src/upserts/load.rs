@@ -210,7 +210,11 @@ impl Upserts {
         // The load sends every row, so it replaces the parked rows of this table. Those that still fail are parked
         // again.
         self.writer.parking.deliver_where(|_, parked| parked.row.table() == Some(&id));
-        self.writer.parking.deliver(&RowId::LostChanges);
+        // Lost changes can be in any table. A restore can also repeat the load of only the tables that an interrupted
+        // reload had not finished, which does not correct the others.
+        if self.unloaded.len() == self.tables.len() {
+            self.writer.parking.deliver(&RowId::LostChanges);
+        }
         self.writer.save().await?;
 
         self.writer.connection.target.begin_load(table, version).await?;
