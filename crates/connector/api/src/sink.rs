@@ -214,6 +214,12 @@ pub trait Target: Send {
         Ok(None)
     }
 
+    /// For appends: the indexes, in ascending order, of the rows that [`Self::write`] would omit because the target has
+    /// got them earlier. The runtime asks before it parks new rows behind a refused one, and does not park these.
+    fn repeated_rows(&mut self, _batch: &SinkBatch) -> Result<Vec<usize>, TargetError> {
+        Ok(Vec::new())
+    }
+
     /// For appends: whether the target has no committed row at all. It is also called before each commit, so it must be
     /// cheap. False if that is not known now, or if the rows expire.
     async fn is_empty(&mut self) -> Result<bool, TargetError> {

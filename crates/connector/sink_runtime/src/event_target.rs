@@ -10,7 +10,8 @@
 //! built again, and emits the event a second time for an order that expired 30 minutes ago. Therefore each event has a
 //! tag, which is a hash of its cause, its stream and its type. When the state changes, the sink stores the end offsets
 //! of its topic, and from then on it omits a row if an event before those offsets has its tag. One state can still emit
-//! several events with the same tag, such as one for each item of an order.
+//! several events with the same tag, such as one for each item of an order. The first of them can be appended while the
+//! others are parked. So a row is compared with the tags before it is parked, and not when it is retried.
 //!
 //! Each batch ends at an LSN, its *mark*. The same rule applies if a batch was interrupted, and the view then computes
 //! other rows for it. So a commit must have all events of a cause or none, and the sink divides a batch only between
@@ -69,6 +70,9 @@ const BATCH_ROWS_MAX: usize = 2048;
 /// Events are gathered into record batches of about this size, which Kafka's consumers fetch by default.
 const RECORD_BATCH_BYTES: usize = 512 * 1024;
 const TOMBSTONED: &str = "its stream was permanently deleted, so the row can only be skipped";
+
+/// The event of a row, or why it has none. `Ok(None)` stands for a row whose cause was erased.
+type EventOfRow = Result<Option<DerivedEvent>, String>;
 
 pub(crate) struct EventTarget {
     environment: Arc<Environment>,
@@ -210,6 +214,16 @@ impl EventTarget {
         self.stored.earlier_ends = cut.partitions().map(|(_, cut)| cut.end).collect();
     }
 
+    /// Call it before the rows of the batch that ends at `lsn` are compared with tags. If the view has computed an
+    /// interrupted batch again with other rows, a later batch has all those rows once more.
+    fn begin_state_if_recomputed(&mut self, lsn: Lsn) -> Result<(), TargetError> {
+        if self.interrupted.take_if(|mark| lsn > *mark).is_some() {
+            self.refuse_divided_cause()?;
+            self.begin_state();
+        }
+        Ok(())
+    }
+
     /// Fails if the tags cannot tell which rows are appended, because a cause can have only some of its events.
     fn refuse_divided_cause(&self) -> Result<(), TargetError> {
         let Some(position) = &self.stored.divided_position else { return Ok(()) };
@@ -230,14 +244,16 @@ impl EventTarget {
         Ok(())
     }
 
-    /// For each row, its event or why it has none. `Ok(None)` stands for a row whose cause was erased.
-    async fn events(
-        &mut self,
-        batch: &SinkBatch,
-        topic: &Topic,
-    ) -> Result<Vec<Result<Option<DerivedEvent>, String>>, Fault> {
+    /// The topics from which the view has computed its rows.
+    fn read_topics(&self) -> DerivedFrom {
         let mut read = self.view.derived_from(Derivation::Copy);
         read.add_all(&self.inputs);
+        read
+    }
+
+    /// Converts the rows to events that the next commit may append.
+    async fn events(&mut self, batch: &SinkBatch, topic: &Topic) -> Result<Vec<EventOfRow>, Fault> {
+        let mut read = self.read_topics();
 
         // The topic first records from which topics it is derived. From that entry on, an erasure of a cause also
         // concerns this topic, so the log refuses these events if such an erasure follows `read_at`.
@@ -256,19 +272,25 @@ impl EventTarget {
         }
 
         self.read_at = self.read_at.or(Some(shard.applied()));
-        let erasures = shard.erasures();
-        let causes = Causes::new(&self.sink, &read, &erasures);
+        self.convert(batch, topic, &read)
+    }
+
+    /// Converts the rows, which were computed from the topics `read`, and changes nothing.
+    fn convert(&self, batch: &SinkBatch, topic: &Topic, read: &DerivedFrom) -> Result<Vec<EventOfRow>, Fault> {
+        let erasures = self.log.shard.erasures();
+        let causes = Causes::new(&self.sink, read, &erasures);
         let rows = EventRows::of(batch)?;
         Ok((0..batch.rows.num_rows()).map(|row| rows.event(row, self.sink.first_name(), topic, &causes)).collect())
     }
 
-    /// Those of `tags` that an event of an earlier state has.
-    fn earlier_tags(&self, tags: BTreeSet<String>) -> Result<BTreeSet<String>, Fault> {
+    /// Those tags of `events` that an event of an earlier state has.
+    fn earlier_tags(&self, events: &[EventOfRow]) -> Result<BTreeSet<String>, Fault> {
         let ends = &self.stored.earlier_ends;
         if ends.iter().all(|end| *end == Offset(0)) {
             return Ok(BTreeSet::new());
         }
 
+        let tags = BTreeSet::from_iter(events.iter().flatten().flatten().map(|event| event.tag.clone()));
         let is_earlier = |found: Located| ends.get(found.partition.0 as usize).is_some_and(|end| found.offset < *end);
         let first = self.log.shard.first_with_tags(self.stored.topic, tags.iter().cloned().collect())?;
         Ok(tags.into_iter().zip(first).filter(|(_, first)| first.is_some_and(is_earlier)).map(|(tag, _)| tag).collect())
@@ -351,13 +373,10 @@ impl Target for EventTarget {
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
         self.refuse_new_cycle()?;
-        // If the view has computed an interrupted batch again with other rows, a later batch has all those rows once more.
-        if self.interrupted.take_if(|mark| batch.lsn > *mark).is_some() {
-            self.refuse_divided_cause()?;
-            self.begin_state();
-        }
+        self.begin_state_if_recomputed(batch.lsn)?;
+        let is_retry = batch.is_parked.contains(&true);
         // A retry of parked rows does not move the position within the batch.
-        if !batch.is_parked.contains(&true) {
+        if !is_retry {
             let has_one_position = batch.rows.num_rows() > 0 && last_position_start(&batch.rows) == 0;
             self.stored.divided_position =
                 if has_one_position { EventRows::of(batch)?.cause_position(0) } else { None };
@@ -366,7 +385,7 @@ impl Target for EventTarget {
 
         let topic = self.topic()?;
         let events = self.events(batch, &topic).await?;
-        let earlier = self.earlier_tags(events.iter().flatten().flatten().map(|event| event.tag.clone()).collect())?;
+        let earlier = if is_retry { BTreeSet::new() } else { self.earlier_tags(&events)? };
 
         let mut refusals = BatchRefusals::new(&batch.order_keys);
         let mut tombstoned = BTreeMap::new();
@@ -384,6 +403,16 @@ impl Target for EventTarget {
             }
         }
         Ok(refusals.into_rows())
+    }
+
+    fn repeated_rows(&mut self, batch: &SinkBatch) -> Result<Vec<usize>, TargetError> {
+        self.begin_state_if_recomputed(batch.lsn)?;
+        let topic = self.topic()?;
+        let events = self.convert(batch, &topic, &self.read_topics())?;
+        let earlier = self.earlier_tags(&events)?;
+
+        let is_repeated = |row: &usize| matches!(&events[*row], Ok(Some(event)) if earlier.contains(&event.tag));
+        Ok((0..events.len()).filter(is_repeated).collect())
     }
 
     async fn commit(&mut self, position: &SinkPosition) -> Result<(), TargetError> {

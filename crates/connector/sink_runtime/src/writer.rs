@@ -265,8 +265,12 @@ impl TargetWriter {
             let blocked = &self.parking.blocked_keys() - &ignored;
             let waits =
                 |row: &usize| batch.order_keys.get(*row).copied().flatten().is_some_and(|key| blocked.contains(&key));
-            let (waiting, chosen): (Vec<_>, Vec<_>) = (0..origins.len()).partition(waits);
+            let (mut waiting, chosen): (Vec<_>, Vec<_>) = (0..origins.len()).partition(waits);
             // A sink that appends has only the table with the index 0.
+            if !is_retry && !waiting.is_empty() {
+                let repeated = self.connection.target.repeated_rows(0, &batch)?;
+                waiting.retain(|row| repeated.binary_search(row).is_err());
+            }
             self.write(
                 0,
                 &batch,

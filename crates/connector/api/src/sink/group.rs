@@ -63,6 +63,10 @@ pub trait TargetGroup: Send {
     /// For upserts: the indexes of the rows whose keys the target lacks. `None` if it cannot tell.
     async fn missing_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Option<Vec<usize>>, TargetError>;
 
+    fn repeated_rows(&mut self, _table: usize, _batch: &SinkBatch) -> Result<Vec<usize>, TargetError> {
+        Ok(Vec::new())
+    }
+
     async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError>;
 
     /// Says why committed rows are missing, if the target has noticed that.

@@ -145,6 +145,11 @@ impl TargetGroup for SeparateTargets {
         self.tables[table].call(|target| target.missing_rows(batch)).await
     }
 
+    fn repeated_rows(&mut self, table: usize, batch: &SinkBatch) -> Result<Vec<usize>, TargetError> {
+        let TableTarget { name, target } = &mut self.tables[table];
+        target.repeated_rows(batch).map_err(|error| error.of_table(name.as_ref()))
+    }
+
     async fn is_empty(&mut self, table: usize) -> Result<bool, TargetError> {
         self.tables[table].call(|target| target.is_empty()).await
     }

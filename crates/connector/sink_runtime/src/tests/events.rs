@@ -71,6 +71,28 @@ async fn a_new_state_omits_handled_causes_but_one_state_can_repeat_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_state_does_not_omit_the_parked_events_of_a_cause() {
+    let mut node = Node::start().await;
+    // The rows 1 to 9 have one cause. Row 2 has no type, so the later rows wait for it.
+    let select = "SELECT v AS stream, CASE WHEN id <> 2 THEN 'Noted' END AS type, to_jsonb(id) AS data, v AS cause, \
+                  id / 10 AS cause_position, id AS ordinal FROM e";
+    node.sql(&format!("CREATE SINK s FROM ({select}) INTO EVENTS (category = 'a')")).await;
+    node.sql("INSERT INTO e VALUES (1, 'a-1'), (2, 'a-1'), (3, 'a-1')").await;
+    assert_eq!(events(&mut node, "s", "a").await, ["a-1|0|1"]);
+
+    // For the new state, the cause of row 4 is handled, so that row is not even parked.
+    node.sql(&format!("CREATE OR REPLACE SINK s FROM ({select} WHERE id > 0) INTO EVENTS (category = 'a')")).await;
+    node.sql("INSERT INTO e VALUES (4, 'a-1'), (10, 'a-1')").await;
+    node.sql("WAIT FOR SINK s").await;
+    assert_eq!(node.parked_reasons().len(), 3);
+
+    let invalid = node.sinks.parked("s").unwrap().remove(0).id;
+    node.sinks.skip("s", Some(invalid)).await.unwrap();
+    until(|| node.parked_reasons().is_empty()).await;
+    assert_eq!(events(&mut node, "s", "a").await, ["a-1|0|1", "a-1|1|3", "a-1|2|10"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rows_for_other_categories_and_for_metadata_are_parked() {
     let mut node = with_first_sink().await;
     node.sql("INSERT INTO e VALUES (1, 'b-1'), (2, '$$a-1'), (3, NULL), (4, 'a-1')").await;
