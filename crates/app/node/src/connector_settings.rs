@@ -51,6 +51,11 @@ pub(crate) fn sink_position_option(name: &str) -> Option<PositionOption> {
     TARGET_KINDS.iter().find(|kind| kind.names.contains(&name))?.position_option
 }
 
+/// The options that decide only how the target of this kind of sink is written ([`TargetKind::tuning_options`]).
+pub(crate) fn sink_tuning_options(name: &str) -> &'static [&'static str] {
+    TARGET_KINDS.iter().find(|kind| kind.names.contains(&name)).map(|kind| kind.tuning_options).unwrap_or_default()
+}
+
 /// The options that `CREATE CONNECTION` accepts for each kind of sink and source. A *connection* is a named SQL object
 /// with the address and the credentials of another system.
 pub(crate) fn connection_kinds() -> Vec<ConnectionKind> {

@@ -51,13 +51,13 @@ pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
 pub use column_ids::{ColumnIds, ColumnRename};
 pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
 pub use daybook_connector_statements::sink::{
-    ColumnDescription, PositionOption, SinkTableName, TableCounters, TableDescription,
+    ColumnDescription, PositionOption, SinkTableName, TAKE_OVER_OPTION, TableCounters, TableDescription,
 };
 pub use daybook_net::http::{exchange, with_causes};
 pub use error::TargetError;
 pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
-pub use ownership::{SinkCluster, TAKE_OVER_OPTION, check_owner, sink_of_cluster};
+pub use ownership::{SinkCluster, check_owner, sink_of_cluster};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
 pub use reach_servers::reach_servers;
 pub use refusals::BatchRefusals;
@@ -83,6 +83,9 @@ pub struct TargetKind {
     /// The options that a sink with a connection can give, besides [`TAKE_OVER_OPTION`]. One that decides what is written
     /// must be reflected in `targets`.
     pub options: &'static [&'static str],
+    /// Those of `options` that decide only how the target is written. A change of any other option can direct a stored
+    /// secret to another location, so `ALTER SINK` then needs that secret again.
+    pub tuning_options: &'static [&'static str],
     /// The options that decide which server is used, and as which user.
     pub address_options: &'static [&'static str],
     /// The options that say where the rows are. If one of them changes, the sink no longer updates the earlier location,

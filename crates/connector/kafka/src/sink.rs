@@ -54,6 +54,7 @@ pub const KIND: TargetKind = TargetKind {
         "overwrite",
         "format",
     ],
+    tuning_options: &["partitions", "replication_factor", "compression", "overwrite", "format"],
     address_options: &["brokers", "tls", "sasl_mechanism", "user", "registry_url", "registry_user"],
     location_options: &[],
     position_option: Some(PositionOption { name: "position_topic", target: "topic", address: "brokers" }),

@@ -40,6 +40,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["files"],
     keeps_earlier_rows: true,
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
+    tuning_options: &["format", "partition_by", "commit_interval", "overwrite"],
     address_options: &["endpoint", "region", "access_key_id", "azure_account"],
     location_options: &[],
     position_option: None,

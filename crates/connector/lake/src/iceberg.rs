@@ -62,6 +62,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["iceberg"],
     keeps_earlier_rows: true,
     options: &["table", "location", "partition_by", "commit_interval", "snapshot_retention", "overwrite"],
+    tuning_options: &["partition_by", "commit_interval", "snapshot_retention", "overwrite"],
     address_options: &[
         "catalog",
         "warehouse",

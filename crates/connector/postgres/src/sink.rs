@@ -55,6 +55,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["postgres", "postgresql"],
     keeps_earlier_rows: false,
     options: &["table", "schema", "overwrite", "constraints", "allow_triggers"],
+    tuning_options: &["overwrite", "constraints"],
     address_options: &["connection", "auth", "region"],
     location_options: &["connection", "table", "schema"],
     position_option: None,

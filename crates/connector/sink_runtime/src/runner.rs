@@ -39,7 +39,7 @@ use daybook_command::{DefinitionId, NeededRecords, SinkChange, Stage};
 use daybook_connector_api::lifecycle::{Attempts, Connectors, DefinitionVersions, Leases};
 use daybook_connector_api::sink::{Epoch, SeparateTargets, SinkPosition, TargetError, TargetGroup, TargetKind};
 use daybook_connector_statements::recent_errors::{RecentError, error_code};
-use daybook_connector_statements::sink::{ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
+use daybook_connector_statements::sink::{CONSISTENT_OPTION, ConnectorPolicy, SinkDefinition, SinkOptions, SinkState};
 use daybook_connector_statements::source::SourceControl;
 use daybook_handle::{Definition, DefinitionKind, Definitions, HeldLease, LeaseKeeper, ShardClient};
 use daybook_text::{SqlError, sqlstate};
@@ -53,7 +53,7 @@ use crate::incomplete_tables::{CapturedTopics, check_complete, identity_problem}
 use crate::local_claims::LocalPaths;
 use crate::parking::shortened;
 use crate::progress::{SinkLog, dropped_columns};
-use crate::stopped_tables::{CONSISTENT_OPTION, Omitted, StoppedTables};
+use crate::stopped_tables::{Omitted, StoppedTables};
 use crate::table_progress::{ONLY_TABLE, StoredTables};
 use crate::topic_target::TopicTarget;
 use crate::upserts::VerifyRequest;

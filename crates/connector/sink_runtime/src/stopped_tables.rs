@@ -15,8 +15,6 @@ use std::time::{Duration, Instant};
 use daybook_connector_api::sink::SinkTableName;
 use daybook_connector_statements::sink::SinkState;
 
-/// The option that makes all tables wait for each other.
-pub(crate) const CONSISTENT_OPTION: &str = "consistent";
 /// Each stopped table costs one failed connection at each retry. If more fail, they probably have a common cause.
 const TABLES_MAX: usize = 16;
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -49,7 +49,7 @@ use daybook_view::{FollowUps, RowKeys};
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
-pub(crate) use self::check_target::{CHECK_OPTION, CheckSchedule};
+pub(crate) use self::check_target::CheckSchedule;
 use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{DeliveryProgress, SinkLog, to_json};

@@ -42,6 +42,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["clickhouse"],
     keeps_earlier_rows: false,
     options: &["database", "table", "commit_interval", "overwrite"],
+    tuning_options: &["commit_interval", "overwrite"],
     address_options: &["url", "user"],
     location_options: &["database", "table", "url"],
     position_option: None,

@@ -51,6 +51,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["opensearch", "elasticsearch"],
     keeps_earlier_rows: false,
     options: &["index", "refresh", "overwrite"],
+    tuning_options: &["refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
     location_options: &["index", "url"],
     position_option: Some(PositionOption { name: "position_index", target: "index", address: "url" }),

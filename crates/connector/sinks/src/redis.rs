@@ -41,6 +41,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["redis", "valkey"],
     keeps_earlier_rows: false,
     options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
+    tuning_options: &["stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
     location_options: &["prefix", "stream", "url"],
     position_option: None,

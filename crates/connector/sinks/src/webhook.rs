@@ -36,6 +36,7 @@ pub const KIND: TargetKind = TargetKind {
     names: &["webhook"],
     keeps_earlier_rows: true,
     options: &["path", "concurrency", "timeout", "changes"],
+    tuning_options: &["concurrency", "timeout", "changes"],
     address_options: &["url"],
     location_options: &["url"],
     position_option: None,

@@ -25,7 +25,10 @@ pub use crate::options::{
 };
 pub use bound_options::{BoundColumns, BoundExclusion, BoundOptions};
 pub use control::{ParkedRow, SinkControl, SinkState, SinkStatus, TableCounters, Verification};
-pub use definition::{ExcludedTable, LOAD_OPTION, SinkDefinition, SinkInput, SinkMode, sink_of_view};
+pub use definition::{
+    CHECK_OPTION, CONSISTENT_OPTION, ExcludedTable, LOAD_OPTION, SinkDefinition, SinkInput, SinkMode, TAKE_OVER_OPTION,
+    sink_of_view,
+};
 pub use position_option::PositionOption;
 pub use statement::{SinkAction, SinkAlteration, SinkStatement, WaitToken};
 pub use table::{ColumnDescription, SinkTableName, TableDescription};

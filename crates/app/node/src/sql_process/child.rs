@@ -328,6 +328,7 @@ fn sql_options(settings: &Settings, process_bytes_max: u64) -> SqlOptions {
         source_kinds: source_kinds(),
         connection_kinds: connection_kinds(),
         sink_position_option: crate::connector_settings::sink_position_option,
+        sink_tuning_options: crate::connector_settings::sink_tuning_options,
         sinks_require_connection: settings.sinks.require_connection,
         ..SqlOptions::default()
     }

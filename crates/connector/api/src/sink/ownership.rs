@@ -17,10 +17,8 @@ use std::fmt;
 
 use daybook_types::{TimelineId, Timelines};
 
-use crate::sink::{SinkMode, TargetError, TargetSpec};
+use crate::sink::{SinkMode, TAKE_OVER_OPTION, TargetError, TargetSpec};
 
-/// The option with which a sink takes its target from another cluster. Its value is a rank.
-pub const TAKE_OVER_OPTION: &str = "take_over";
 /// Follows the name of an owner that appends. Such a sink accepts rows of unknown origin, so it does not own all rows.
 const APPENDS: &str = " (appends)";
 /// Begins the last part of an owner.

@@ -20,7 +20,8 @@ use daybook_connector_api::sink::{
     TargetSpec, record_schema,
 };
 use daybook_connector_statements::sink::{
-    ConnectionKind, LOAD_OPTION, SinkDefinition, SinkInput, SinkOptions, TableDescription,
+    CHECK_OPTION, CONSISTENT_OPTION, ConnectionKind, LOAD_OPTION, SinkDefinition, SinkInput, SinkOptions,
+    TableDescription,
 };
 use daybook_handle::{Definition, DefinitionKind};
 use daybook_text::{SqlError, sqlstate};
@@ -28,8 +29,7 @@ use daybook_view::{RowKeys, SinkFeed, SinkPlan, changelog_of};
 
 use super::Environment;
 use crate::fault::Fault;
-use crate::stopped_tables::CONSISTENT_OPTION;
-use crate::writer::{CHECK_OPTION, CheckSchedule};
+use crate::writer::CheckSchedule;
 use crate::{event_target, topic_target};
 
 /// Connects to the targets of all tables. A sink without tables needs no connection.

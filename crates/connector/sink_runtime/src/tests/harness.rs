@@ -70,6 +70,7 @@ impl Node {
                     options: KINDS[0].connection_options(),
                 }],
                 sink_position_option: |_| KINDS[0].position_option,
+                sink_tuning_options: |_| KINDS[0].tuning_options,
                 ..SqlOptions::default()
             },
         });

@@ -17,6 +17,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
     names: &["memory"],
     keeps_earlier_rows: false,
     options: &["table", "interval", "format", "changes", "loads"],
+    tuning_options: &["format", "changes"],
     address_options: &["store", "positions"],
     location_options: &["table"],
     position_option: Some(PositionOption { name: "positions", target: "table", address: "store" }),

@@ -15,14 +15,13 @@
 use std::time::Duration;
 
 use daybook_connector_api::sink::{RefusedRows, SinkBatch, TargetError, TargetOptions};
-use daybook_connector_statements::sink::SinkOptions;
+use daybook_connector_statements::sink::{CHECK_OPTION, SinkOptions};
 use tokio::time::Instant;
 
 use super::{Input, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, RowId};
 
-pub(crate) const CHECK_OPTION: &str = "check_interval";
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 /// With many tables, the checks of different tables are at least this far apart, unless the option is lower.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -22,34 +22,20 @@ use crate::sink::{BoundOptions, SinkAlteration, SinkOptions};
 
 /// With the value `false`, a sink begins with the next change.
 pub const LOAD_OPTION: &str = "load";
+/// How often a sink checks whether its target has lost rows, or `off`.
+pub const CHECK_OPTION: &str = "check_interval";
+/// The option that makes all tables wait for each other.
+pub const CONSISTENT_OPTION: &str = "consistent";
+/// The option with which a sink takes its target from another cluster. Its value is a rank.
+pub const TAKE_OVER_OPTION: &str = "take_over";
 /// Begins the name of the view that belongs to a sink. Access rules for the prefixes of other views therefore do not
 /// match that name.
 const VIEW_PREFIX: &str = "(sink) ";
 /// Targets use the name in their own identifiers. This is PostgreSQL's limit.
 const NAME_BYTES_MAX: usize = 63;
-/// The options of any target that decide only how it is written. Every other one can direct a secret or rows to another location.
-const TUNING_OPTIONS: [&str; 20] = [
-    "changes",
-    "check_interval",
-    "commit_interval",
-    "compression",
-    "concurrency",
-    "consistent",
-    "constraints",
-    "format",
-    LOAD_OPTION,
-    "overwrite",
-    "partition_by",
-    "partitions",
-    "refresh",
-    "replication_factor",
-    "snapshot_retention",
-    "stream_length_max",
-    "take_over",
-    "timeout",
-    "tls_certificate",
-    "ttl",
-];
+/// The options that every kind of target has, and that decide only how it is written. Each kind declares its own further ones.
+const COMMON_TUNING_OPTIONS: [&str; 5] =
+    [CHECK_OPTION, CONSISTENT_OPTION, LOAD_OPTION, TAKE_OVER_OPTION, "tls_certificate"];
 
 /// What a sink reads, and where it writes. `Debug` hides secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -230,7 +216,9 @@ impl SinkDefinition {
         Ok(Self { name: name.to_owned(), former_name, ..self.clone() })
     }
 
-    pub fn altered(&self, alteration: &SinkAlteration) -> Result<Self, SqlError> {
+    /// `tuning_options` are those that the kind of target declares as deciding only how it is written. Any other option of
+    /// that kind can direct a secret or rows to another location.
+    pub fn altered(&self, alteration: &SinkAlteration, tuning_options: &[&str]) -> Result<Self, SqlError> {
         let mut options = SinkOptions::from_iter(self.all_options());
         match alteration {
             SinkAlteration::Pause => return Ok(Self { paused: true, ..self.clone() }),
@@ -261,7 +249,8 @@ impl SinkDefinition {
         // Otherwise, a change of the address must give the stored secrets again, or it could send them to another
         // server.
         if new.connection.is_none() {
-            refuse_redirected_secrets(&self.options, &new.options, &given, |name| !TUNING_OPTIONS.contains(&name))?;
+            let redirects = |name: &str| !COMMON_TUNING_OPTIONS.contains(&name) && !tuning_options.contains(&name);
+            refuse_redirected_secrets(&self.options, &new.options, &given, redirects)?;
         }
         Ok(new)
     }

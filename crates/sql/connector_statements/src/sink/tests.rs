@@ -11,7 +11,7 @@ fn action(text: &str) -> Result<SinkAction, SqlError> {
 
 fn altered(sink: &SinkDefinition, change: &str) -> Result<SinkDefinition, SqlError> {
     let SinkAction::Alter(alteration) = action(&format!("ALTER SINK s {change}"))? else { panic!("{change}") };
-    sink.altered(&alteration)
+    sink.altered(&alteration, &["compression"])
 }
 
 #[test]
@@ -42,11 +42,13 @@ fn another_address_or_target_needs_the_stored_secrets_again() {
         "RESET (tls)",
         "SET (topic = 't', overwrite = true)",
         "SET (user = 'root')",
+        "SET (partitions = '3')",
     ] {
         assert!(altered(&sink, refused).unwrap_err().message.ends_with("again: password"), "{refused}");
     }
     for allowed in [
         "brokers = 'a', compression = 'lz4'",
+        "check_interval = 'off', take_over = '1'",
         "token_env = 'U'",
         "topic = 't', password = 'sesame'",
         "brokers = 'b', password = 'sesame'",

@@ -41,6 +41,8 @@ pub struct SqlOptions {
     pub connection_kinds: Vec<ConnectionKind>,
     /// For the name of a kind of sink, the option that says where it stores its position.
     pub sink_position_option: fn(&str) -> Option<PositionOption>,
+    /// For the name of a kind of sink, the options that decide only how its target is written.
+    pub sink_tuning_options: fn(&str) -> &'static [&'static str],
     /// Whether only administrators may give the address of a sink.
     pub sinks_require_connection: bool,
     pub files: FileOptions,
@@ -73,6 +75,7 @@ impl Default for SqlOptions {
             source_kinds: Vec::new(),
             connection_kinds: Vec::new(),
             sink_position_option: |_| None,
+            sink_tuning_options: |_| &[],
             sinks_require_connection: true,
             files: FileOptions::default(),
             suspended_users: BTreeMap::new(),

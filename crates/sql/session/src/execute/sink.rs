@@ -27,8 +27,8 @@ use datafusion::scalar::ScalarValue;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, ChangeDefinitions, DefinitionChange, DefinitionKind, DropDefinition};
 use daybook_connector_statements::sink::{
-    SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus, Verification,
-    WaitToken,
+    CHECK_OPTION, SinkAction, SinkAlteration, SinkControl, SinkDefinition, SinkInput, SinkStatement, SinkStatus,
+    Verification, WaitToken,
 };
 use daybook_handle::connection_name;
 use daybook_query::SqlError;
@@ -144,7 +144,7 @@ fn altered_sink(
         .with_hint("to send all rows again, drop the sink and create it again"));
     }
 
-    let mut new = old.altered(alteration)?;
+    let mut new = old.altered(alteration, (shared.options.sink_tuning_options)(&old.kind))?;
     if let SinkAlteration::Set(given) = alteration
         && new.connection.is_some()
     {
@@ -244,7 +244,7 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
 
     let counters = counters_of_sink(&session.shared, &session.definitions(), &sink).await?;
     let mut notices = control.finish(&sink, &counters).await?;
-    alter_sink(session, &stored, &sink.altered(&SinkAlteration::Pause)?, false, None).await?;
+    alter_sink(session, &stored, &sink.altered(&SinkAlteration::Pause, &[])?, false, None).await?;
     notices.push(format!("sink \"{name}\" has written all changes up to LSN {lsn}, and is now paused"));
     Ok(notices)
 }
@@ -252,7 +252,7 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
 /// The regular checks of a large target need hours to notice a lost row, and never notice a changed or an extra one, so
 /// this reads the whole target. Reports no differences if the target need not equal the input, or cannot be verified.
 async fn verify_target(control: &dyn SinkControl, sink: &SinkDefinition) -> Result<Verification, SqlError> {
-    let is_unchecked = sink.options.get("check_interval").is_some_and(|text| text.eq_ignore_ascii_case("off"));
+    let is_unchecked = sink.options.get(CHECK_OPTION).is_some_and(|text| text.eq_ignore_ascii_case("off"));
     if is_unchecked || sink.skips_load() {
         return Ok(Verification::default());
     }
