@@ -59,7 +59,7 @@ pub use group::{Delivery, RefusedRows, TargetGroup};
 pub use options::TargetOptions;
 pub use ownership::{SinkCluster, check_owner, sink_of_cluster};
 pub use position::{Epoch, ParkedAppend, ParkedAppends, SinkPosition, WriteVersion};
-pub use reach_servers::reach_servers;
+pub use reach_servers::{ServerOption, reach_servers};
 pub use refusals::BatchRefusals;
 pub use separate::SeparateTargets;
 
@@ -88,6 +88,8 @@ pub struct TargetKind {
     pub tuning_options: &'static [&'static str],
     /// The options that decide which server is used, and as which user.
     pub address_options: &'static [&'static str],
+    /// Those of `address_options` that name a server. While the sink fails, each member checks that it can reach them.
+    pub server_options: &'static [ServerOption],
     /// The options that say where the rows are. If one of them changes, the sink no longer updates the earlier location,
     /// and erasures report it. The log stores a hash of their values in this order, so the list must not change.
     pub location_options: &'static [&'static str],

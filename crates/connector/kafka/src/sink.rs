@@ -27,8 +27,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::sink::{
-    Contents, Delivery, Epoch, PositionOption, RefusedRow, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
-    TargetError, TargetKind, TargetSpec, WriteVersion, check_owner,
+    Contents, Delivery, Epoch, PositionOption, RefusedRow, ServerOption, SinkBatch, SinkMode, SinkPosition, StoredRow,
+    Target, TargetError, TargetKind, TargetSpec, WriteVersion, check_owner,
 };
 use daybook_kafka_client::{ClientError, Cluster, TopicPartition, TopicView};
 use daybook_record::{BatchBuilder, Compression};
@@ -56,6 +56,7 @@ pub const KIND: TargetKind = TargetKind {
     ],
     tuning_options: &["partitions", "replication_factor", "compression", "overwrite", "format"],
     address_options: &["brokers", "tls", "sasl_mechanism", "user", "registry_url", "registry_user"],
+    server_options: &[ServerOption::Url("registry_url"), ServerOption::Hosts("brokers")],
     location_options: &[],
     position_option: Some(PositionOption { name: "position_topic", target: "topic", address: "brokers" }),
     secret_options: &["password", "token", "registry_password"],

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, LargeBinaryBuilder, RecordBatch, StringArray, new_null_array};
 use arrow::datatypes::{DataType, Field, SchemaBuilder, SchemaRef};
 use daybook_connector_api::sink::{
-    Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec, WriteVersion,
-    check_owner,
+    Epoch, RefusedRow, ServerOption, SinkBatch, SinkMode, SinkPosition, TargetError, TargetKind, TargetSpec,
+    WriteVersion, check_owner,
 };
 use daybook_value::{Cells, CopyLines, EncodeError, JsonRows, JsonStyle, Zone};
 
@@ -42,6 +42,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["path", "format", "partition_by", "commit_interval", "overwrite"],
     tuning_options: &["format", "partition_by", "commit_interval", "overwrite"],
     address_options: &["endpoint", "region", "access_key_id", "azure_account"],
+    server_options: &[ServerOption::Url("endpoint")],
     location_options: &[],
     position_option: None,
     secret_options: &[

@@ -39,8 +39,8 @@ use std::time::Duration;
 
 use daybook_connector_api::sink::target_names::fill_template;
 use daybook_connector_api::sink::{
-    ColumnIds, Epoch, RefusedRow, SinkBatch, SinkMode, SinkPosition, SinkTableName, TargetError, TargetKind,
-    TargetOptions, TargetSpec, WriteVersion,
+    ColumnIds, Epoch, RefusedRow, ServerOption, SinkBatch, SinkMode, SinkPosition, SinkTableName, TargetError,
+    TargetKind, TargetOptions, TargetSpec, WriteVersion,
 };
 
 use self::data_file::{DataFile, FileId};
@@ -76,6 +76,7 @@ pub const KIND: TargetKind = TargetKind {
         "auth",
         "signing_name",
     ],
+    server_options: &[ServerOption::Url("catalog"), ServerOption::Url("endpoint"), ServerOption::Url("oauth_url")],
     location_options: &["table"],
     position_option: None,
     secret_options: &[

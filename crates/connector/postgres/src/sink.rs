@@ -39,8 +39,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_connector_api::sink::{
-    BatchRefusals, ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, SinkBatch, SinkMode,
-    SinkPosition, TableCounters, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
+    BatchRefusals, ColumnIds, Contents, Epoch, LOAD_COMMIT_INTERVAL, RefusedRow, RefusedRows, ServerOption, SinkBatch,
+    SinkMode, SinkPosition, TableCounters, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -57,6 +57,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["table", "schema", "overwrite", "constraints", "allow_triggers"],
     tuning_options: &["overwrite", "constraints"],
     address_options: &["connection", "auth", "region"],
+    server_options: &[ServerOption::ConnectionString],
     location_options: &["connection", "table", "schema"],
     position_option: None,
     secret_options: &["password", "access_key_id", "secret_access_key", "session_token"],

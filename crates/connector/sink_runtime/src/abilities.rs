@@ -24,7 +24,8 @@ use crate::local_claims::LocalPaths;
 use crate::progress::{Report, from_json};
 use crate::runner::Environment;
 
-type TargetOfTable = (&'static TargetKind, TargetSpec);
+/// The kind of a sink's target, and the spec of its first table, if it has one.
+type FirstTarget = (&'static TargetKind, Option<TargetSpec>);
 
 /// Returns when the sinks are dropped.
 pub(crate) async fn check_abilities(supervisor: Weak<Supervisor<Environment>>) {
@@ -71,19 +72,20 @@ fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<Work
     };
     let check = async move {
         let (options, target) = spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
-        reach_servers(options.values()).await?;
-
         let Some((kind, spec)) = target else { return Ok(()) };
+        reach_servers(kind.server_options, options.values()).await?;
+
+        let Some(spec) = spec else { return Ok(()) };
         (kind.sign_in)(spec).await.map_err(|error| options.explain(&error.to_string()))
     };
     Some(WorkCheck { work: Work::sink(id), name: item.name.clone(), is_failing, check: Box::pin(check) })
 }
 
-/// The options of `sink` with this member's secrets, and the target of its first table, if it has one.
+/// The options of `sink` with this member's secrets, and its target, unless that is in this cluster.
 fn first_target(
     environment: &Environment,
     sink: &SinkDefinition,
-) -> Result<(SinkOptions, Option<TargetOfTable>), SqlError> {
+) -> Result<(SinkOptions, Option<FirstTarget>), SqlError> {
     let options = environment.options_of(sink)?;
     let plans = match sink.input.has_several_tables() {
         true => environment.views.plan_sink_tables_or_omit(sink, &mut |_, _| true)?,
@@ -92,5 +94,5 @@ fn first_target(
 
     let (kind, mut specs) = environment.targets_of(sink, &plans, &options)?;
     LocalPaths::expect_claims(&environment.shard, sink, kind, &plans, &mut specs)?;
-    Ok((options, kind.zip(specs.into_iter().next())))
+    Ok((options, kind.map(|kind| (kind, specs.into_iter().next()))))
 }

@@ -29,8 +29,8 @@ use async_trait::async_trait;
 use bytes::{BufMut, BytesMut};
 use daybook_connector_api::sink::target_names::{fill_template, qualified_table};
 use daybook_connector_api::sink::{
-    BatchRefusals, ColumnIds, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, Target,
-    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
+    BatchRefusals, ColumnIds, Epoch, RefusedRow, SeparateTargets, ServerOption, SinkBatch, SinkMode, SinkPosition,
+    Target, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion,
 };
 use daybook_value::Cells;
 use sha2::{Digest, Sha256};
@@ -44,6 +44,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["database", "table", "commit_interval", "overwrite"],
     tuning_options: &["commit_interval", "overwrite"],
     address_options: &["url", "user"],
+    server_options: &[ServerOption::Url("url")],
     location_options: &["database", "table", "url"],
     position_option: None,
     secret_options: &["password"],

@@ -32,9 +32,9 @@ use bytes::Bytes;
 use daybook_connector_api::sink::row_text::RowText;
 use daybook_connector_api::sink::target_names::fill_template;
 use daybook_connector_api::sink::{
-    BatchRefusals, Contents, Delivery, Epoch, PositionOption, RefusedRow, SeparateTargets, SinkBatch, SinkMode,
-    SinkPosition, SinkTableName, StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec,
-    WriteVersion,
+    BatchRefusals, Contents, Delivery, Epoch, PositionOption, RefusedRow, SeparateTargets, ServerOption, SinkBatch,
+    SinkMode, SinkPosition, SinkTableName, StoredRow, Target, TargetError, TargetGroup, TargetKind, TargetOptions,
+    TargetSpec, WriteVersion,
 };
 use daybook_value::JsonRows;
 use reqwest::Method;
@@ -53,6 +53,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["index", "refresh", "overwrite"],
     tuning_options: &["refresh", "overwrite"],
     address_options: &["url", "user", "position_index"],
+    server_options: &[ServerOption::Url("url")],
     location_options: &["index", "url"],
     position_option: Some(PositionOption { name: "position_index", target: "index", address: "url" }),
     secret_options: &["password", "api_key", "token"],

@@ -29,8 +29,8 @@ use ::redis::{Cmd, Value, cmd};
 use async_trait::async_trait;
 use bytes::Bytes;
 use daybook_connector_api::sink::{
-    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkMode, SinkPosition, StoredRow, Target,
-    TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion, check_owner,
+    Contents, Delivery, Epoch, RefusedRow, SeparateTargets, ServerOption, SinkBatch, SinkMode, SinkPosition, StoredRow,
+    Target, TargetError, TargetGroup, TargetKind, TargetSpec, WriteVersion, check_owner,
 };
 
 use self::layout::{Command, Layout};
@@ -43,6 +43,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["prefix", "stream", "stream_length_max", "format", "ttl", "overwrite"],
     tuning_options: &["stream_length_max", "format", "ttl", "overwrite"],
     address_options: &["url", "user"],
+    server_options: &[ServerOption::Url("url")],
     location_options: &["prefix", "stream", "url"],
     position_option: None,
     secret_options: &["password"],

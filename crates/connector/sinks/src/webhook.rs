@@ -21,8 +21,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use daybook_connector_api::sink::target_names::fill_template;
 use daybook_connector_api::sink::{
-    Delivery, Epoch, RefusedRow, SeparateTargets, SinkBatch, SinkPosition, SinkTableName, Target, TargetError,
-    TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
+    Delivery, Epoch, RefusedRow, SeparateTargets, ServerOption, SinkBatch, SinkPosition, SinkTableName, Target,
+    TargetError, TargetGroup, TargetKind, TargetOptions, TargetSpec, WriteVersion,
 };
 use daybook_types::PartitionIndex;
 use daybook_value::{EncodeError, JsonRows};
@@ -38,6 +38,7 @@ pub const KIND: TargetKind = TargetKind {
     options: &["path", "concurrency", "timeout", "changes"],
     tuning_options: &["concurrency", "timeout", "changes"],
     address_options: &["url"],
+    server_options: &[ServerOption::Url("url")],
     location_options: &["url"],
     position_option: None,
     secret_options: &["secret", "authorization"],

@@ -12,14 +12,28 @@ use futures::future::select_ok;
 use reqwest::Url;
 use tokio::net::TcpStream;
 
-/// The options of all kinds of targets that can have the URL of a server.
-const URL_OPTIONS: [&str; 5] = ["url", "catalog", "endpoint", "oauth_url", "registry_url"];
 const REDIS_PORT: u16 = 6379;
 
-/// Fails if one of the resolved `options` names only servers that accept no connection. Addresses that are implied, as
-/// for a bucket in a cloud, are not checked.
-pub async fn reach_servers(options: &BTreeMap<String, String>) -> Result<(), String> {
-    for (option, addresses) in servers(options).into_iter().filter(|(_, addresses)| !addresses.is_empty()) {
+/// An option that names a server, by the form of its value.
+#[derive(Clone, Copy, Debug)]
+pub enum ServerOption {
+    /// The option with this name has a URL.
+    Url(&'static str),
+    /// The option with this name has alternative addresses as `HOST:PORT`, with commas between them.
+    Hosts(&'static str),
+    /// The option `connection` has a connection string of PostgreSQL.
+    ConnectionString,
+}
+
+/// Fails if the value of one of `servers` in the resolved `options` names only servers that accept no connection.
+/// Addresses that are implied, as for a bucket in a cloud, are not checked.
+pub async fn reach_servers(servers: &[ServerOption], options: &BTreeMap<String, String>) -> Result<(), String> {
+    for server in servers {
+        let (option, addresses) = server.addresses(options);
+        if addresses.is_empty() {
+            continue;
+        }
+
         let attempts = Vec::from_iter(addresses.into_iter().map(|address| TcpStream::connect(address).boxed()));
         // The address is not quoted, because it can be part of a secret.
         select_ok(attempts)
@@ -29,15 +43,18 @@ pub async fn reach_servers(options: &BTreeMap<String, String>) -> Result<(), Str
     Ok(())
 }
 
-/// For each option, its alternative addresses as `HOST:PORT`.
-fn servers(options: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<String>)> {
-    let of_url = |option| (option, Vec::from_iter(options.get(option).and_then(|url| address_of_url(url))));
-    let brokers = options.get("brokers").into_iter().flat_map(|list| list.split(','));
-
-    let mut servers = Vec::from_iter(URL_OPTIONS.map(of_url));
-    servers.push(("brokers", brokers.map(|broker| broker.trim().to_owned()).collect()));
-    servers.push(("connection", Vec::from_iter(address_of_postgres(options))));
-    servers
+impl ServerOption {
+    /// The name of the option, and its alternative addresses as `HOST:PORT`.
+    fn addresses(self, options: &BTreeMap<String, String>) -> (&'static str, Vec<String>) {
+        match self {
+            Self::Url(name) => (name, Vec::from_iter(options.get(name).and_then(|url| address_of_url(url)))),
+            Self::Hosts(name) => {
+                let hosts = options.get(name).into_iter().flat_map(|list| list.split(','));
+                (name, hosts.map(|host| host.trim().to_owned()).collect())
+            }
+            Self::ConnectionString => ("connection", Vec::from_iter(address_of_postgres(options))),
+        }
+    }
 }
 
 fn address_of_url(text: &str) -> Option<String> {

@@ -19,6 +19,7 @@ pub const KINDS: &[TargetKind] = &[TargetKind {
     options: &["table", "interval", "format", "changes", "loads"],
     tuning_options: &["format", "changes"],
     address_options: &["store", "positions"],
+    server_options: &[],
     location_options: &["table"],
     position_option: Some(PositionOption { name: "positions", target: "table", address: "store" }),
     secret_options: &[],
