@@ -17,7 +17,7 @@ use daybook_session::FileOptions;
 use daybook_settings::Settings;
 
 /// All targets of sinks outside this node.
-pub(crate) const TARGET_KINDS: &[TargetKind] = &[
+pub const TARGET_KINDS: &[TargetKind] = &[
     daybook_postgres::sink::KIND,
     daybook_connector_sinks::opensearch::KIND,
     daybook_connector_sinks::redis::KIND,

@@ -49,6 +49,7 @@ mod sql_process;
 mod stopped_shard;
 mod systemd;
 
+pub use connector_settings::TARGET_KINDS;
 pub use daybook::FollowFile;
 pub use daybook_state::apply::{Mismatch, MismatchKind};
 pub use erasure_routes::{EraseAnswer, EraseRequest, ErasureReport, HeaderSelector, OffsetSelector};

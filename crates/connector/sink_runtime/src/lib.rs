@@ -51,6 +51,7 @@ mod view_changelog;
 mod writer;
 
 pub use control::Sinks;
+pub use progress::location_hash;
 
 #[cfg(test)]
 mod tests;

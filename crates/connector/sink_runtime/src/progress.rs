@@ -332,7 +332,7 @@ pub(crate) fn dropped_columns(target: &dyn TargetGroup, plans: &[SinkPlan]) -> B
 }
 
 /// Hashes the values of the options `names` as a JSON list, with null for an option that is not set.
-pub(crate) fn location_hash(names: &[&str], options: &SinkOptions) -> u64 {
+pub fn location_hash(names: &[&str], options: &SinkOptions) -> u64 {
     // A new password does not change the target, and its hash must not be stored.
     let values = names.iter().map(|name| options.text(name).map(|value| without_credentials(name, value)));
     xxhash_rust::xxh3::xxh3_64(&to_json(&Vec::from_iter(values)))

@@ -2,6 +2,8 @@
 //! changelog topic and a persistent subscription is consumed. Nothing may be lost, repeated, or written without leadership.
 #![allow(clippy::unwrap_used)]
 
+mod sink_locations;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,20 +1,6 @@
-//! The options that say where a sink has its rows and its position.
-
-use daybook_connector_statements::sink::SinkOptions;
+//! The option that says where a sink has its position.
 
 use super::harness::Node;
-use crate::progress::location_hash;
-
-#[test]
-fn the_stored_hash_of_a_location_keeps_its_input() {
-    let options = [("connection", "host=db"), ("table", "t"), ("schema", "shop"), ("overwrite", "true")];
-    let options = SinkOptions::from_iter(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let hash = |text: &str| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
-
-    let declared = ["connection", "database", "table", "schema"];
-    assert_eq!(location_hash(&declared, &options), hash(r#"["host=db",null,"t","shop"]"#));
-    assert_eq!(location_hash(&[], &options), hash("[]"));
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_location_of_the_position_changes_only_with_the_target() {
