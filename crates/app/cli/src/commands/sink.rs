@@ -92,7 +92,7 @@ enum SinkCommand {
     Finish {
         /// Name of the sink.
         name: String,
-        /// Fail if the sink has not caught up after this time.
+        /// Fail if the target is not verified after this time.
         #[arg(long, value_name = "MS", default_value_t = 60_000)]
         timeout_ms: u32,
     },

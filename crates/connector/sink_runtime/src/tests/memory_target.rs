@@ -54,6 +54,8 @@ pub struct Store {
     pub crash: Option<Crash>,
     /// How many more batches are taken. Further ones wait.
     pub batches_left: Option<usize>,
+    /// A scan of the rows waits until this is false.
+    pub delays_scans: bool,
     /// Each write reports a refused row that its batch does not have.
     pub refuses_unknown_row: bool,
     /// Each write panics, as a failed assertion does.
@@ -177,6 +179,7 @@ impl Target for Memory {
 #[async_trait]
 impl Contents for Memory {
     async fn scan(&mut self, restart: bool) -> Result<Option<Vec<StoredRow>>, TargetError> {
+        super::harness::until(|| !self.store.lock().delays_scans).await;
         Ok(restart.then(|| self.store.lock().rows.clone().into_iter().map(stored).collect()))
     }
 

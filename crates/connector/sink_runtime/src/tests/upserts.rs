@@ -179,6 +179,31 @@ async fn verify_finds_and_repairs_differences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_timeout_of_finish_ends_its_verification_and_the_sink_continues() {
+    let mut node = Node::start().await;
+    node.sql("INSERT INTO t VALUES (1, 'a')").await;
+    node.create_sink("t", "").await;
+    node.assert_equals("t").await;
+
+    node.store.lock().delays_scans = true;
+    // On a busy machine, a short timeout can already end while the sink catches up.
+    let mut message = String::new();
+    for timeout_ms in [200, 1000, 5000] {
+        message = node.try_sql(&format!("ALTER SINK s FINISH TIMEOUT {timeout_ms}")).await.unwrap_err().message;
+        if !message.contains("has not reached") {
+            break;
+        }
+    }
+    assert!(message.contains("are not verified after"), "{message}");
+
+    node.store.lock().delays_scans = false;
+    node.sql("INSERT INTO t VALUES (2, 'b')").await;
+    node.assert_equals("t").await;
+    node.sql("ALTER SINK s FINISH TIMEOUT 60000").await;
+    assert_eq!(node.sinks.statuses().unwrap()[0].state, SinkState::Paused);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_added_column_reaches_the_target() {
     let mut node = Node::start().await;
     node.sql("INSERT INTO t VALUES (1, 'a')").await;

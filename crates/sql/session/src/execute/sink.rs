@@ -232,8 +232,20 @@ async fn finish_sink(session: &mut SessionState, name: &str, timeout: Duration) 
     if let Some(error) = status.last_error {
         return Err(refused(&shown_error(&session.names(), &sink, error)));
     }
-    refuse_missed_changes(session, &sink).await?;
-    let Verification { missing, different, extra, .. } = verify_target(control.as_ref(), &sink).await?;
+
+    // These comparisons repair nothing, so the timeout may interrupt them. It must not interrupt the later steps, which
+    // change the target and the sink.
+    let comparisons = async {
+        refuse_missed_changes(session, &sink).await?;
+        verify_target(control.as_ref(), &sink).await
+    };
+    let compared = tokio::time::timeout_at(started + timeout, comparisons).await;
+    let Verification { missing, different, extra, .. } = compared.map_err(|_| {
+        let message = format!("the rows of sink \"{name}\" are not verified after {} ms", timeout.as_millis());
+        SqlError::new(sqlstate::QUERY_CANCELED, message)
+            .with_detail("the sink has caught up, and is not paused")
+            .with_hint("FINISH reads the whole target; repeat it with a longer TIMEOUT")
+    })??;
     if missing + different + extra > 0 {
         let cause = format!("its target has {missing} missing, {different} different and {extra} extra rows");
         return Err(refused(&cause).with_hint(
