@@ -47,7 +47,7 @@ use daybook_value::JsonShape;
 use futures::future::BoxFuture;
 use uuid::Uuid;
 
-pub use batch::{Origin, RefusedRow, SinkBatch, record_schema};
+pub use batch::{Origin, RefusedRow, SinkBatch, last_group_start, record_schema};
 pub use column_ids::{ColumnIds, ColumnRename};
 pub use daybook_connector_statements::options::{TLS_OPTIONS, is_loopback};
 pub use daybook_connector_statements::sink::{

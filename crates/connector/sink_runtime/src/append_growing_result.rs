@@ -26,13 +26,12 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use daybook_command::SinkChange;
-use daybook_connector_api::sink::{Origin, TargetError};
+use daybook_connector_api::sink::{Origin, TargetError, last_group_start};
 use daybook_connector_statements::sink::SinkState;
 use daybook_types::{Lsn, Offset, PartitionIndex};
 use daybook_view::{BatchCursor, GrowingView, MarkedBatch, NextBatch, RowsDigest};
 use tokio::time::{Instant, timeout};
 
-use crate::event_target::last_position_start;
 use crate::fault::Fault;
 use crate::parking::RowId;
 use crate::upserts::when_readable;
@@ -41,7 +40,7 @@ use crate::writer::{Connection, TargetWriter};
 /// How long the sink waits for the view to reach a mark before it stores the offsets that its input has there. A member
 /// that computes the view again needs those offsets, and the log could forget them meanwhile.
 const MARK_WAIT: Duration = Duration::from_millis(200);
-/// How often a sink of events without new rows checks whether its input has new records.
+/// How often a sink without new rows checks whether its input has new records, if its target needs a recent position.
 const INPUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many rows of a batch that the target already has are passed at once.
 const SKIPPED_ROWS_MAX: usize = 16_384;
@@ -58,8 +57,6 @@ struct Batches {
     cursor: BatchCursor,
     /// Until then, rows collect for a target that commits rarely.
     next_batch_at: Instant,
-    /// Whether it is a sink `INTO EVENTS`.
-    appends_events: bool,
     input_checked_at: Instant,
 }
 
@@ -72,18 +69,11 @@ pub(crate) async fn check_view(input: &GrowingView, lsn: Lsn) -> Result<(), Faul
     when_readable(&input.view, check).await
 }
 
-pub(crate) async fn run(connection: Connection, input: GrowingView, appends_events: bool) -> Result<Infallible, Fault> {
+pub(crate) async fn run(connection: Connection, input: GrowingView) -> Result<Infallible, Fault> {
     let writer = TargetWriter::resume_batches(connection, &input).await?;
     let mut progress = input.view.lsn();
     let now = Instant::now();
-    let mut sink = Batches {
-        writer,
-        input,
-        cursor: BatchCursor::default(),
-        next_batch_at: now,
-        appends_events,
-        input_checked_at: now,
-    };
+    let mut sink = Batches { writer, input, cursor: BatchCursor::default(), next_batch_at: now, input_checked_at: now };
     sink.continue_batch().await?;
 
     loop {
@@ -167,12 +157,10 @@ impl Batches {
         Ok(batch.is_some())
     }
 
-    /// Whether a sink of events needs a batch, even an empty one, because its input has new records.
-    ///
-    /// If its query fails later, the corrected one continues at the last mark. Retention waits only from the failure
-    /// on, so it could already have passed the mark of a sink that has had no rows for a long time.
+    /// Whether a target that needs a recent position must get a batch, even an empty one, because the input has new records.
     fn is_mark_outdated(&mut self) -> bool {
-        if !self.appends_events || self.input_checked_at.elapsed() < INPUT_CHECK_INTERVAL {
+        let needs_recent_position = self.writer.connection.target.delivery().needs_recent_position;
+        if !needs_recent_position || self.input_checked_at.elapsed() < INPUT_CHECK_INTERVAL {
             return false;
         }
         self.input_checked_at = Instant::now();
@@ -231,18 +219,16 @@ impl Batches {
 
     /// Reads the rows for the next commit.
     ///
-    /// If an interrupted batch is computed again, a sink of events omits all rows of a cause for which it finds an
-    /// event. So the rows with the last `cause_position`, of which more can follow, wait for the next part. That is not
-    /// possible if they are the only rows, and the target records this case.
+    /// A target can need the rows with one value of its `group_column` in one commit. The rows with the last value, of
+    /// which more can follow, then wait for the next part. That is not possible if they are the only rows.
     async fn read_part(&mut self, batch: &MarkedBatch) -> Result<RecordBatch, Fault> {
         let start = self.cursor.clone();
         let rows = self.read(batch, self.writer.batch_rows_max()).await?;
         let ends_batch = self.writer.next_row().0 + rows.num_rows() as i64 == batch.next().0;
-        if !self.appends_events || ends_batch {
-            return Ok(rows);
-        }
+        let group_column = self.writer.connection.target.delivery().group_column;
+        let Some(column) = group_column.filter(|_| !ends_batch) else { return Ok(rows) };
 
-        let complete_rows = last_position_start(&rows);
+        let complete_rows = last_group_start(&rows, column);
         if complete_rows == 0 {
             return Ok(rows);
         }

@@ -39,10 +39,10 @@ use daybook_command::{
     StreamCheck, TopicRefusal,
 };
 use daybook_connector_api::sink::{
-    BatchRefusals, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError,
+    BatchRefusals, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, last_group_start,
 };
 use daybook_connector_statements::sink::SinkDefinition;
-use daybook_connector_statements::sink::events::{CATEGORY_OPTION, CYCLE_OPTION};
+use daybook_connector_statements::sink::events::{CATEGORY_OPTION, CAUSE_POSITION_COLUMN, CYCLE_OPTION};
 use daybook_handle::{Definitions, Located, ShardClient};
 use daybook_record::event::{StreamName, push};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
@@ -54,8 +54,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use self::causes::{CAUSE_TOPIC_OPTION, Causes, check_cause_topic};
+pub(crate) use self::rows::check_columns;
 use self::rows::{DerivedEvent, EventRows};
-pub(crate) use self::rows::{check_columns, last_position_start};
 use crate::fault::Fault;
 use crate::progress::{SinkLog, from_json, to_json};
 use crate::runner::Environment;
@@ -377,7 +377,8 @@ impl Target for EventTarget {
         let is_retry = batch.is_parked.contains(&true);
         // A retry of parked rows does not move the position within the batch.
         if !is_retry {
-            let has_one_position = batch.rows.num_rows() > 0 && last_position_start(&batch.rows) == 0;
+            let has_one_position =
+                batch.rows.num_rows() > 0 && last_group_start(&batch.rows, CAUSE_POSITION_COLUMN) == 0;
             self.stored.divided_position =
                 if has_one_position { EventRows::of(batch)?.cause_position(0) } else { None };
         }
@@ -438,7 +439,15 @@ impl Target for EventTarget {
     }
 
     fn delivery(&self) -> Delivery {
-        Delivery { batch_rows_max: BATCH_ROWS_MAX, ..Delivery::default() }
+        Delivery {
+            batch_rows_max: BATCH_ROWS_MAX,
+            // If the query fails later, the corrected one continues at the last mark. Retention waits only from the failure
+            // on, so it could already have passed the mark of a sink that has had no rows for a long time.
+            needs_recent_position: true,
+            // If an interrupted batch is computed again, all rows of a cause that has an event are omitted.
+            group_column: Some(CAUSE_POSITION_COLUMN),
+            ..Delivery::default()
+        }
     }
 
     async fn check_idle(&mut self) -> Result<(), TargetError> {

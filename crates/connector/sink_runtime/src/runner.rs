@@ -457,7 +457,7 @@ impl Runner {
             match (plan.feed, &plan.topics[..]) {
                 (SinkFeed::View(view), _) => views.push(*view),
                 (SinkFeed::Growing(input), _) => {
-                    return append_growing_result::run(connection, *input, self.sink.appends_events()).await;
+                    return append_growing_result::run(connection, *input).await;
                 }
                 (SinkFeed::Records(query), [topic]) => return append_records::run(connection, *topic, query).await,
                 _ => {

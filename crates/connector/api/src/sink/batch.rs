@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, UInt32Array};
+use arrow::array::{Array, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use daybook_types::{Lsn, Offset, PartitionIndex};
@@ -123,4 +123,11 @@ pub fn record_schema() -> SchemaRef {
         Field::new("value", DataType::Binary, true),
         Field::new("headers", DataType::new_list(DataType::Struct(header.into()), true), true),
     ]))
+}
+
+/// The index of the first of the rows at the end of `rows` that have the same value in `column`.
+pub fn last_group_start(rows: &RecordBatch, column: &str) -> usize {
+    let Some(values) = rows.column_by_name(column) else { return 0 };
+    let value = |row: usize| values.slice(row, 1).to_data();
+    (1..rows.num_rows()).rfind(|row| value(*row) != value(*row - 1)).unwrap_or(0)
 }

@@ -137,10 +137,22 @@ pub struct Delivery {
     /// Whether it publishes the rows of a long load by itself, without a position, because its transactions have a time
     /// limit. The runtime must then commit the changes of the other tables at intervals, or a fault would repeat them.
     pub publishes_long_loads: bool,
+    /// For a result that only grows: whether the position must follow new records of the input even if they add no rows.
+    pub needs_recent_position: bool,
+    /// For a result that only grows: a column whose adjacent rows with equal values belong in one commit. They are
+    /// divided only if they fill a whole batch.
+    pub group_column: Option<&'static str>,
 }
 
 impl Default for Delivery {
     fn default() -> Self {
-        Self { stores_position: true, batch_rows_max: 16_384, needs_every_change: false, publishes_long_loads: false }
+        Self {
+            stores_position: true,
+            batch_rows_max: 16_384,
+            needs_every_change: false,
+            publishes_long_loads: false,
+            needs_recent_position: false,
+            group_column: None,
+        }
     }
 }

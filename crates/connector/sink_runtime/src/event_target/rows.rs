@@ -6,7 +6,6 @@
 //! event that it has appended before. A sink writes only to the streams of one *category*, such as `order-…`, which
 //! share a topic.
 
-use arrow::array::{Array, RecordBatch};
 use arrow::datatypes::Schema;
 use bytes::{Bytes, BytesMut};
 use daybook_catalog::Topic;
@@ -75,13 +74,6 @@ pub(crate) fn check_columns(schema: &Schema) -> Result<(), SqlError> {
         }
     }
     Ok(())
-}
-
-/// The index of the first of the rows at the end of `rows` that have the same `cause_position`.
-pub(crate) fn last_position_start(rows: &RecordBatch) -> usize {
-    let Some(positions) = rows.column_by_name(CAUSE_POSITION_COLUMN) else { return 0 };
-    let position = |row: usize| positions.slice(row, 1).to_data();
-    (1..rows.num_rows()).rfind(|row| position(*row) != position(*row - 1)).unwrap_or(0)
 }
 
 impl<'b> EventRows<'b> {
