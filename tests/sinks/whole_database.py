@@ -159,7 +159,7 @@ def kill_and_catch_up(replica):
 def finish(replica):
     """Afterwards the application can insert into the target. A sequence that is ahead stays there."""
     replica.target("SELECT setval('customer_customer_id_seq', 9000)")
-    replica.alter("FINISH")
+    replica.alter("FINISH TIMEOUT 600000")
 
     highest = "SELECT max(rental_id), max(payment_id) FROM rental LEFT JOIN payment USING (rental_id)"
     [(rental, payment)] = replica.target(highest)
