@@ -142,16 +142,22 @@ def test_an_erasure_refuses_paths_that_would_leave_the_data():
         captured = ["erase", "--topic", "app.public.people", "--key", '{"id":2}', "--fields"]
         for fields, remedy in [("$.name", "write $.before.name,$.after.name"), ("$.after.name", "erase $.before.name too"),
                                ("$.before.name,$.after.name,$.after.agee", 'never had a column "agee"'),
+                               ("$.before.name,$.after.name,$.before.age.x,$.after.age.x", "fields $.after.age.x,$.before.age.x, so"),
                                ("$.payload.before.name,$.payload.after.name", "has any of the fields")]:
             assert remedy in app.run(*captured, fields, status=1).stderr, fields
 
         app.run("topic", "create", "notes")
-        app.run("produce", "notes", "--key-separator", " ", input='1 {"name":"a"}\n2 {}\n')
+        app.run("produce", "notes", "--key-separator", " ", input='1 {"name":"a"}\n2 {}\n3 {"city":"b"}\n')
         notes = ["erase", "--topic", "notes", "--fields"]
         assert "has any of the fields $.nmae" in app.run(*notes, "$.nmae", "--key", "1", status=1).stderr
+        assert "has any of the fields $.ctiy, so" in app.run(*notes, "$.name,$.ctiy", "--key", "1", status=1).stderr
         # A field can be optional, and an erasure can be repeated.
         for key in ("2", "1", "1"):
-            app.run(*notes, "$.name", "--key", key)
+            app.run(*notes, "$.name,$.city", "--key", key)
+
+        # The path means the new column and the dropped one, but no record has the new one yet.
+        app.sql("CREATE TABLE own (id int PRIMARY KEY, mail text)", "INSERT INTO own VALUES (1, 'a')", "ALTER TABLE own DROP mail", "ALTER TABLE own ADD mail text")
+        app.run("erase", "--topic", "own", "--key", '{"id":1}', "--fields", "$.mail")
 
 
 def test_an_erasure_is_refused_while_the_database_has_the_data():

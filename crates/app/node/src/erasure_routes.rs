@@ -209,7 +209,7 @@ impl ErasureApi {
     async fn erase(&self, user: &str, request: EraseRequest) -> Result<EraseAnswer, Problem> {
         let selectors = request.selectors()?;
         let EraseRequest { topic, fields, rebuild, keep, now, assume_deleted, dry_run, .. } = request;
-        let mut request = Request { topic, selectors, fields, is_from_search: false };
+        let mut request = Request { topic, selectors, fields, ..Request::default() };
         self.translate_columns(&mut request);
         let respelled = self.add_key_spellings(&mut request).await?;
         let mut plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
@@ -227,7 +227,7 @@ impl ErasureApi {
             found;
         let mut selectors = Vec::from_iter(keys.into_iter().map(|key| Selector::Key(key.into())));
         selectors.extend(offsets.into_iter().map(|(index, offset)| Selector::Offset(index, offset)));
-        let request = Request { topic, selectors, fields: Vec::new(), is_from_search: true };
+        let request = Request { topic, selectors, is_from_search: true, ..Request::default() };
 
         let erased = async {
             let plan = daybook_upkeep::erasure::plan(&self.shard, request).await.map_err(problem)?;
@@ -267,10 +267,18 @@ impl ErasureApi {
         }
 
         // A stored table keeps rows whose records retention has removed, so the search of the topic has missed them.
-        let daybook_view::StoredMatches { records, used_selectors, used_fields, not_json, current_row, .. } =
-            views.stored;
+        let daybook_view::StoredMatches {
+            records,
+            used_selectors,
+            used_fields,
+            present_fields,
+            not_json,
+            current_row,
+            ..
+        } = views.stored;
+        let selects_stored = !used_selectors.is_empty();
         plan.add_stored(records, used_selectors, used_fields, not_json).map_err(problem)?;
-        plan.check_fields().map_err(problem)?;
+        plan.check_fields(selects_stored, &present_fields).map_err(problem)?;
         self.check_captured_rows(&plan, current_row, assume_deleted)?;
 
         let effects = views.steps.iter().map(|(place, effect)| format!("{place}: {effect}")).collect();

@@ -21,7 +21,7 @@ pub use crate::RecordChange;
 pub use dead_letters::{earlier_origin_header, is_letter_of};
 pub use erasure::{Erasure, ErasureRule};
 pub use erasures::Erasures;
-pub use fields::{FIELD_STEPS_MAX, NotJson, has_any_field, with_null_fields};
+pub use fields::{FIELD_STEPS_MAX, NotJson, with_null_fields};
 pub use selector::{Selector, SelectorKind};
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use daybook_types::{Lsn, Offset, PartitionIndex, TableVersion, TimestampMs, Topi
 use uuid::Uuid;
 
 use crate::Record;
+use crate::erasure_rule::fields::has_any_field;
 use crate::erasure_rule::selector::SelectorHash;
 use crate::erasure_rule::{Selector, SelectorKind};
 
@@ -175,6 +176,22 @@ impl ErasureRule {
         match self.fields_by_version.get(&record.schema_version()) {
             Some(renamed) => renamed.iter().map(|(index, steps)| (*index, &steps[..])).collect(),
             None => self.fields.iter().map(Vec::as_slice).enumerate().collect(),
+        }
+    }
+
+    /// Adds to `present` the numbers of the fields that `record` has, even if they are null.
+    pub fn add_present_fields(&self, record: &Record, present: &mut BTreeSet<usize>) {
+        if present.len() == self.fields.len() {
+            return;
+        }
+
+        let value = record.value.as_deref().unwrap_or_default();
+        let mut missing = self.fields_of(record);
+        missing.retain(|(number, _)| !present.contains(number));
+        // Most records have none of the missing fields, and one pass over the value shows that.
+        if has_any_field(value, &Vec::from_iter(missing.iter().map(|(_, steps)| *steps))) {
+            missing.retain(|(_, steps)| has_any_field(value, &[*steps]));
+            present.extend(missing.into_iter().map(|(number, _)| number));
         }
     }
 

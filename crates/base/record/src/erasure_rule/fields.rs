@@ -41,7 +41,7 @@ pub fn with_null_fields(value: &[u8], paths: &[&[String]]) -> Result<Option<Byte
 }
 
 /// Whether the JSON `value` has a field at one of the `paths`, even if it is null.
-pub fn has_any_field(value: &[u8], paths: &[&[String]]) -> bool {
+pub(super) fn has_any_field(value: &[u8], paths: &[&[String]]) -> bool {
     Scan::of(value, paths).is_ok_and(|scan| scan.has_field)
 }
 

@@ -45,6 +45,8 @@ pub struct Request {
     pub selectors: Vec<Selector>,
     /// JSON paths, such as `$.name`. If there are none, the records are removed.
     pub fields: Vec<String>,
+    /// If [`Self::translate_fields`] has replaced the `fields`, the path that the user has written for each of them.
+    pub written_fields: Vec<String>,
     /// Whether the search of `ERASE FROM … WHERE` has taken the selectors from records. Its keys are then spelled as
     /// they are stored, and need no translation for renamed columns.
     pub is_from_search: bool,
@@ -61,8 +63,12 @@ pub struct Plan {
     pub keys: Vec<Bytes>,
     tombstones: Vec<Command>,
     unused: Unused,
-    /// The request selects records, but no record of its topic has any of its fields.
-    lacks_fields: bool,
+    /// Whether the request selects a record that its topic still has.
+    selects_records: bool,
+    /// For each field of the first rule, the path that the user has written.
+    written_fields: Vec<String>,
+    /// The numbers of the fields that some record has.
+    present_fields: BTreeSet<usize>,
 }
 
 /// The parts of a request that name no record, by their numbers.
@@ -139,7 +145,9 @@ pub async fn plan(shard: &ShardHandle, mut request: Request) -> Result<Plan, Era
     let warnings = [unused.warnings(), warnings(topic, &request.fields, &matches)].concat();
     let mut plan = Plan { warnings, keys: keys(&selectors).cloned().collect(), unused, ..Plan::default() };
     plan.erasure.id = Uuid::new_v4();
-    plan.lacks_fields = !rule.fields.is_empty() && !matches.used_selectors.is_empty() && !matches.has_field;
+    plan.selects_records = !matches.used_selectors.is_empty();
+    plan.written_fields =
+        if request.written_fields.is_empty() { request.fields.clone() } else { request.written_fields.clone() };
 
     let has_streams = topic.settings.streams && matches.records > 0;
     // The keys themselves can remain after the records are gone, in tombstones or as the names of event streams. They
@@ -250,20 +258,35 @@ impl Plan {
         Ok(())
     }
 
-    /// Refuses paths that are probably wrong, because the erasure would be complete without having changed anything.
-    /// Call it after [`Self::add_stored`].
+    /// Refuses each path that no record has. It is probably mistyped, and the erasure would be complete although the
+    /// data remains. The arguments describe the records that only tables still have: whether the request selects one of
+    /// them, and the numbers of the fields that they have.
     ///
-    /// It is not enough that the selected records lack the fields. The fields can be optional or erased already, and a
-    /// restore point can still have older records with them.
-    pub fn check_fields(&self) -> Result<(), EraseError> {
-        let mut scanned = self.erasure.rules.iter().zip(&self.found);
-        let has_effect = scanned.any(|(rule, found)| !rule.fields.is_empty() && found.records > 0);
-        let Some(rule) = self.erasure.rules.first().filter(|_| self.lacks_fields && !has_effect) else { return Ok(()) };
+    /// It is not enough that the selected records lack a field. It can be optional or erased already, and a restore
+    /// point can still have older records with it.
+    pub fn check_fields(&self, selects_stored: bool, stored_fields: &BTreeSet<usize>) -> Result<(), EraseError> {
+        let Some(rule) = self.erasure.rules.first().filter(|_| self.selects_records || selects_stored) else {
+            return Ok(());
+        };
+
+        let present =
+            Vec::from_iter(self.present_fields.union(stored_fields).filter_map(|number| rule.fields.get(*number)));
+        // One written path can stand for several fields, such as those of a column and of a dropped one with its name.
+        let mut missing = BTreeSet::from_iter(self.written_fields.iter().map(String::as_str));
+        for (steps, written) in rule.fields.iter().zip(&self.written_fields) {
+            if present.iter().any(|other| in_either_row(other) == in_either_row(steps)) {
+                missing.remove(written.as_str());
+            }
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+
         Err(EraseError::Invalid(format!(
-            "no record of topic {} has any of the fields {}; compare the paths with a record (in one with a schema, they \
-             begin with $.payload), or erase whole records",
+            "no record of topic {} has any of the fields {}, so nothing was erased; compare these paths with a record (in \
+             one with a schema, they begin with $.payload) and correct or omit them, or erase whole records",
             rule.topic_name,
-            rule.field_paths().join(",")
+            Vec::from_iter(missing).join(",")
         )))
     }
 
@@ -313,6 +336,7 @@ impl Plan {
             part_of_key: matches.part_of_key,
             captured_row: matches.captured_row,
         });
+        self.present_fields.extend(matches.present_fields.union(&matches.used_fields));
         self.tombstones.extend(matches.tombstones(shard, topic)?);
         self.erasure.rules.push(rule);
         Ok(())
@@ -347,6 +371,17 @@ fn steps_of(field: &str) -> Result<Vec<String>, String> {
         PathStep::Element(index) => index.to_string(),
     };
     Ok(steps.into_iter().map(text).collect())
+}
+
+/// Gives `$.before.name` and `$.after.name` the same steps. An erasure in change events must name both, although many
+/// databases send only the key in `before`.
+fn in_either_row(steps: &[String]) -> Vec<String> {
+    let mut steps = Vec::from_iter(steps.iter().map(|step| step.to_lowercase()));
+    let at = usize::from(steps.first().is_some_and(|step| step == "payload"));
+    if let Some(row) = steps.get_mut(at).filter(|row| row.as_str() == "before") {
+        "after".clone_into(row);
+    }
+    steps
 }
 
 fn check_matches(topic: &Topic, matches: &Matches) -> Result<(), String> {

@@ -44,11 +44,13 @@ impl Request {
                 |name: &str| matches!(steps.first(), Some(PathStep::Field(first)) if first.eq_ignore_ascii_case(name));
             let named = Vec::from_iter(columns.iter().filter(|(name, _)| is_named(name)));
             if named.iter().all(|(name, field)| name == field) {
+                self.written_fields.push(given.clone());
                 self.fields.push(given);
                 continue;
             }
 
             let rest = JsonPath { steps: steps[1..].to_vec() };
+            self.written_fields.extend(std::iter::repeat_n(given, named.len()));
             self.fields.extend(named.into_iter().map(|(_, field)| rest.below(field).to_string()));
         }
     }

@@ -20,7 +20,7 @@ use daybook_catalog::Topic;
 use daybook_command::{AppendBatch, Command, CommitWrites};
 use daybook_handle::{QueryError, ShardClient, ShardHandle, on_decoding_thread};
 use daybook_record::erasure_rule::{
-    Erasure, ErasureRule, Erasures, NotJson, Selector, SelectorKind, has_any_field, is_letter_of, with_null_fields,
+    Erasure, ErasureRule, Erasures, NotJson, Selector, SelectorKind, is_letter_of, with_null_fields,
 };
 use daybook_record::event::{METADATA_PREFIX, push_tombstone};
 use daybook_record::{BatchBuilder, Compression, Record, batches, decode};
@@ -45,8 +45,8 @@ pub(crate) struct Matches {
     pub keys: BTreeMap<PartitionId, BTreeSet<Vec<u8>>>,
     /// The numbers of the fields that have a value in some record.
     pub used_fields: BTreeSet<usize>,
-    /// Whether any record has one of the fields, even if it is not selected or the field is null.
-    pub has_field: bool,
+    /// The numbers of the fields that some record has, even if it is not selected or the field is null.
+    pub present_fields: BTreeSet<usize>,
     /// The positions in the rule of the selectors that name some record.
     pub used_selectors: BTreeSet<usize>,
     pub not_json: Option<(PartitionIndex, Offset)>,
@@ -169,9 +169,8 @@ impl Scan {
 
     fn examine(&mut self, partition: PartitionId, record: &Record) {
         self.matches.may_have_letters |= is_letter_of(record, &self.rule.letters_of);
-        if !self.matches.has_field && !self.rule.fields.is_empty() && self.rule.letters_of.is_empty() {
-            let paths = Vec::from_iter(self.rule.fields_of(record).into_iter().map(|(_, steps)| steps));
-            self.matches.has_field = has_any_field(record.value.as_deref().unwrap_or_default(), &paths);
+        if self.rule.letters_of.is_empty() {
+            self.rule.add_present_fields(record, &mut self.matches.present_fields);
         }
 
         let is_selected = !self.selected.rules_for(partition, record).is_empty();

@@ -40,6 +40,8 @@ pub struct StoredMatches {
     pub used_selectors: BTreeSet<usize>,
     /// The numbers of the fields that have a value in some record.
     pub used_fields: BTreeSet<usize>,
+    /// The numbers of the fields that some stored record has, even if it is not selected or the field is null.
+    pub present_fields: BTreeSet<usize>,
     pub not_json: Option<(PartitionIndex, Offset)>,
     /// A record with a key that is removed, but not by that key.
     pub part_of_key: Option<(PartitionIndex, Offset)>,
@@ -89,6 +91,7 @@ impl Survey {
                 let part = stored.lock().next_records(&mut keys);
                 let Some(part) = part.map_err(|error| unreadable(table, error))? else { break };
                 for (index, record, is_current) in part {
+                    rule.add_present_fields(&record, &mut matches.present_fields);
                     let start = usize::try_from(index.0).ok().and_then(|index| starts.get(index));
                     if start.is_some_and(|start| record.offset < *start) && matches.examine(rule, index, &record) {
                         count += 1;

@@ -134,6 +134,8 @@ fn an_erasure_removes_stored_rows_also_from_an_older_backup() {
     let plan = erase(&server, "--topic people --key 1 --key 9 --fields $.note --dry-run").unwrap();
     assert!(plan.contains("1 matching record") && plan.contains("1 of 2 selectors: number 2"), "{plan}");
     assert!(!plan.contains("no selected record"), "{plan}");
+    let refusal = erase(&server, "--topic people --key 1 --fields $.note,$.nmae").unwrap_err();
+    assert!(refusal.contains("any of the fields $.nmae, so"), "{refusal}");
 
     erase(&server, "--topic people --key 1").unwrap();
     daybook(&["erasure", "export", text(&erasures), "--http", server.http()]).unwrap();
