@@ -79,6 +79,28 @@ def test_paused_sinks_get_their_unsent_changes_and_the_erased_keys_but_no_erased
         assert not files_with(PERSON, app.data)
 
 
+def test_a_sink_continues_if_an_erasure_comes_while_it_is_switched_to_that_table():
+    with Deployment() as app:
+        app.sql("CREATE TABLE people (id int PRIMARY KEY, name text)", f"INSERT INTO people VALUES (1, 'ann'), (2, '{PERSON}')",
+                "CREATE TABLE numbers (n int PRIMARY KEY, id int)", "INSERT INTO numbers VALUES (0, 2)",
+                "CREATE MATERIALIZED VIEW slow AS SELECT a.id, max(md5(a.n::text || b.n::text)) AS name FROM numbers a JOIN numbers b ON a.id = b.id GROUP BY a.id")
+        receiver = send_changes(app, "feed", "slow")
+        app.sql("ALTER SINK feed PAUSE")
+        app.wait_for_rows("SELECT state FROM daybook.sinks", [("paused",)])
+
+        # The switch needs the last rows of the view, which is still joining the new numbers when the erasure comes.
+        target = receiver.target("load = 'false', paused = 'true'")
+        app.sql("INSERT INTO numbers SELECT n, 2 FROM generate_series(1, 400) n", f"CREATE OR REPLACE SINK feed FROM people INTO {target}",
+                "ERASE FROM people WHERE id = 2")
+        app.expect("SELECT id FROM people", [(1,)])
+
+        app.sql("ALTER SINK feed RESUME")
+        app.wait_for_rows("SELECT place FROM daybook.erasures WHERE state = 'waiting'", [])
+        assert set(delivered(app, "feed", receiver)) == {("upserted", 1, "ann"), ("deleted", 2)}
+        app.kill()
+        assert not files_with(PERSON, app.data)
+
+
 def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():
     with Deployment() as app:
         capture_shop(app)

@@ -55,7 +55,9 @@ pub(crate) struct Handover {
     state: Mutex<State>,
     /// The name of the state to which it leads. An erasure can replace the state `subject.input` before it is computed.
     input: Mutex<String>,
-    /// If the relation is being built again, the rows that it waits for or is comparing.
+    /// Whether its input is built again for the same query, so that the old and the new rows never exist together.
+    is_rebuilt: bool,
+    /// The new rows that it waits for or is comparing.
     awaited: Mutex<Option<Arc<AwaitedRows>>>,
     /// Whether it has yet to copy what it needs of the earlier input.
     is_copying: AtomicBool,
@@ -134,14 +136,15 @@ impl Handover {
 
         let subject = summary.subject.clone();
         let changes = Arc::new(HandedChanges::new(summary, tables, table));
-        Some(Self::new(subject, dir.to_owned(), State::Ready(changes), None))
+        Some(Self::new(subject, dir.to_owned(), State::Ready(changes), None, false))
     }
 
-    fn new(subject: Subject, dir: PathBuf, state: State, awaited: Option<AwaitedRows>) -> Self {
+    fn new(subject: Subject, dir: PathBuf, state: State, awaited: Option<AwaitedRows>, is_rebuilt: bool) -> Self {
         Self {
             input: Mutex::new(subject.input.clone()),
             subject,
             dir,
+            is_rebuilt,
             is_copying: AtomicBool::new(matches!(state, State::Computing)),
             state: Mutex::new(state),
             awaited: Mutex::new(awaited.map(Arc::new)),

@@ -10,6 +10,7 @@
 //!    an `earlier` handover either, it copies the changes of that one first.
 //! 3. It compares the snapshot with the `new` view at LSN 100, and stores the difference as one more step. Only the
 //!    columns that both views have are compared.
+//!    If an erasure makes the new view discard its rows before this step has ended, the step is repeated with the next ones.
 //! 4. It stores the summary, which marks the handover as complete.
 //!
 //! `set.rs` starts this on its own thread, so that neither the two relations nor their queries wait for it. Another
@@ -31,7 +32,7 @@ use daybook_types::{Lsn, TimestampMs};
 use parking_lot::Mutex;
 
 pub(super) use self::next_run::OpenRun;
-use super::{HandedChanges, Handover, PieceHead, SUMMARY, State, Summary, TABLE, described_columns};
+use super::{HandedChanges, Handover, PieceHead, SUMMARY, State, Subject, Summary, TABLE, described_columns};
 use crate::change_history::{Change, HistoryGap, Piece, encode_change};
 use crate::checkpoint::open_tables;
 use crate::columns::{has_same_type, nullable, with_columns};
@@ -40,6 +41,7 @@ use crate::error::SnapshotError;
 use crate::holds::Hold;
 use crate::links::REPLACED_KEPT;
 use crate::options::ViewOptions;
+use crate::published::Published;
 use crate::row_codec::RowCodec;
 use crate::run_error::{RunError, cannot_encode, state_failed};
 use crate::shared::SharedView;
@@ -83,8 +85,7 @@ struct Writer<'a> {
 impl Computation {
     pub fn run(mut self) {
         let open_run = self.open_run.take();
-        let awaits_rows = self.handover.awaited.lock().is_some();
-        let computed = if awaits_rows { self.compute_for_next_run(open_run) } else { self.compute() };
+        let computed = if self.handover.is_rebuilt { self.compute_for_next_run(open_run) } else { self.compute() };
         let mut state = self.handover.state.lock();
         match (computed, &*state) {
             (Ok(changes), State::Computing) => *state = State::Ready(Arc::new(changes)),
@@ -96,22 +97,29 @@ impl Computation {
     }
 
     fn compute(&self) -> Result<HandedChanges, RunError> {
-        let subject = self.handover.subject.clone();
-        let last = before(subject.at);
+        let at = self.handover.subject.at;
+        let last = before(at);
         self.old.stop_at(last);
         // A replaced view normally remains only this long, which also limits the wait for it.
         let deadline = Instant::now() + REPLACED_KEPT;
-        let old_rows = self.when_readable(&self.old, last, Some(deadline), || self.old.snapshot(Some(last)))?;
+        let freeze = || self.old.readable(self.old.published.read().as_ref(), last).map(Published::frozen);
+        let mut frozen = self.when_readable(&self.old, last, Some(deadline), freeze)??;
+        // The records of a table would keep its store open, and an erasure may have to open it again.
+        frozen.table = None;
 
         let earlier = self.earlier_changes()?;
         let mut writer = Writer::new(self, &self.new.schema, earlier.as_deref())?;
         writer.copy_steps(earlier.as_deref(), last)?;
         self.end_copying();
 
-        self.new.stop_at(subject.at);
-        let scans = self.when_readable(&self.new, subject.at, None, || new_rows(&self.new, subject.at))?;
-        let end = scans[0].lsn;
-        writer.compare(last, old_rows, scans)?;
+        self.new.stop_at(at);
+        let (_, end) = self.compare_with_awaited(&mut writer, |writer, schema, scans| {
+            if nullable(schema) != nullable(&self.new.schema) {
+                return Err(RunError::Blocked("the view has got other columns".to_owned()));
+            }
+            let old_rows = self.old.snapshot_of(&frozen, last).map_err(blocked)?;
+            writer.compare(last, old_rows.with_erased_rows(), scans)
+        })?;
 
         let earlier = earlier.as_ref().map(|earlier| &earlier.summary);
         let has_same_columns = nullable(&self.old.schema) == nullable(&self.new.schema)
@@ -126,8 +134,9 @@ impl Computation {
         }
 
         let common = writer.common.fields().iter().map(|field| field.name().clone());
+        let input = self.handover.input.lock().clone();
         let summary = Summary {
-            subject,
+            subject: Subject { input, ..self.handover.subject.clone() },
             oldest: self.position,
             end,
             columns: described_columns(&self.new.schema),
@@ -158,6 +167,42 @@ impl Computation {
         }
     }
 
+    /// Waits until the awaited rows can be read, and calls `compare` with their columns and two scans of them. Returns the
+    /// relation that has them, and their LSN.
+    fn compare_with_awaited(
+        &self,
+        writer: &mut Writer<'_>,
+        compare: impl Fn(&mut Writer<'_>, &Schema, [Snapshot; 2]) -> Result<(), RunError>,
+    ) -> Result<(Arc<SharedView>, Lsn), RunError> {
+        let copied = writer.heads.len();
+        let copied_bytes = writer.bytes;
+        loop {
+            let awaited = self.handover.awaited.lock().clone().expect("only this function ends the wait");
+            let new = &awaited.run;
+            new.request(new.shard.applied());
+            let compared = match new_rows(new, awaited.lsn_min) {
+                Err(SnapshotError::NotYet { .. }) => None,
+                // A further migration can end a stall.
+                Err(SnapshotError::Stalled { .. }) if self.handover.is_rebuilt => None,
+                Err(error) => Some(Err(blocked(error))),
+                Ok(scans) => {
+                    writer.heads.truncate(copied);
+                    writer.bytes = copied_bytes;
+                    let end = scans[0].lsn;
+                    Some(compare(writer, &new.schema, scans).map(|()| end))
+                }
+            };
+
+            // If other rows are awaited by now, the compared ones are being discarded, and the comparison is repeated.
+            if let Some(end) = compared
+                && self.handover.awaited.lock().take_if(|present| Arc::ptr_eq(present, &awaited)).is_some()
+            {
+                return Ok((Arc::clone(new), end?));
+            }
+            self.pause()?;
+        }
+    }
+
     /// Repeats `read` until `view` has reached `lsn`.
     fn when_readable<T>(
         &self,
@@ -170,10 +215,6 @@ impl Computation {
             view.request(lsn);
             match read() {
                 Err(SnapshotError::NotYet { .. }) if deadline.is_none_or(|end| Instant::now() < end) => self.pause()?,
-                // The reason can quote values, and the caller logs it.
-                Err(SnapshotError::Stalled { view, .. }) => {
-                    return Err(RunError::Blocked(format!("view \"{view}\" is stalled")));
-                }
                 result => return result.map_err(blocked),
             }
         }
@@ -354,5 +395,9 @@ fn new_rows(new: &Arc<SharedView>, lsn_min: Lsn) -> Result<[Snapshot; 2], Snapsh
 }
 
 fn blocked(error: SnapshotError) -> RunError {
-    RunError::Blocked(error.to_string())
+    match error {
+        // The reason can quote values, and the failure of a handover is logged.
+        SnapshotError::Stalled { view, .. } => RunError::Blocked(format!("view \"{view}\" is stalled")),
+        error => RunError::Blocked(error.to_string()),
+    }
 }

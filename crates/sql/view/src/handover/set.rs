@@ -198,6 +198,8 @@ impl Handovers {
         let last = relation.published.read().as_ref().filter(|rows| rows.is_exact).map(|rows| rows.lsn);
         // The LSN of the erasure is the same on every member, so each can see whether a sink has passed it.
         let at = last.map(|last| self.first_erasure_after(last, relation).unwrap_or(last.next()));
+        // This includes the handover of a sink that is being switched to `relation`. A second one would wait for it,
+        // while it waits for this job.
         let waiting = self.redirect_all(relation, relation, at.unwrap_or_default());
 
         let definitions = relation.definitions.current();
@@ -226,6 +228,8 @@ impl Handovers {
     /// sinks, which need no second handover.
     fn redirect_all(&self, old: &Arc<SharedView>, new: &Arc<SharedView>, lsn_min: Lsn) -> Vec<Uuid> {
         let mut waiting = self.list();
+        // Another run can have other types, and only the handover of a rebuilt input converts its rows.
+        waiting.retain(|handover| handover.is_rebuilt || Arc::ptr_eq(old, new));
         waiting.retain(|handover| handover.redirect(old, new, lsn_min, None));
         waiting.iter().map(|handover| handover.subject.sink).collect()
     }
@@ -266,8 +270,8 @@ impl Handovers {
         }
 
         let dir = self.dir.join(Uuid::new_v4().to_string());
-        let awaited = is_rebuilt.then(|| AwaitedRows { run: Arc::clone(new), lsn_min: at });
-        let handover = Arc::new(Handover::new(subject, dir, State::Computing, awaited));
+        let awaited = AwaitedRows { run: Arc::clone(new), lsn_min: at };
+        let handover = Arc::new(Handover::new(subject, dir, State::Computing, Some(awaited), is_rebuilt));
         self.all.lock().push((Arc::clone(&handover), Arc::downgrade(old)));
 
         // The hold makes `old` keep its changes until the thread has copied them.
@@ -305,7 +309,7 @@ impl Handovers {
     /// that waits for a view to be built again does not count, because that lasts as long as its source is paused.
     pub fn is_computing(&self, old: Option<&Arc<SharedView>>) -> bool {
         old.map_or_else(|| self.list(), |old| self.reading(old)).iter().any(|handover| {
-            let awaits_rows = handover.awaited.lock().is_some();
+            let awaits_rows = handover.is_rebuilt && handover.awaited.lock().is_some();
             (!awaits_rows || handover.is_copying()) && matches!(handover.state(), State::Computing)
         })
     }

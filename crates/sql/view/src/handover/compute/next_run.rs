@@ -28,7 +28,7 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use daybook_dataflow::ZBatch;
 use daybook_types::Lsn;
 
-use super::{Computation, PieceHead, Writer, blocked, new_rows};
+use super::{Computation, PieceHead, Writer, blocked};
 use crate::change_history::decode_change;
 use crate::columns::{batch_of, converted, nullable};
 use crate::error::SnapshotError;
@@ -81,7 +81,9 @@ impl Computation {
         self.end_copying();
         drop(open_run);
 
-        let (new, end) = self.compare_with_awaited(&mut writer, &frozen, unchanged_until)?;
+        let (new, end) = self.compare_with_awaited(&mut writer, |writer, schema, scans| {
+            self.compare_converted(writer, (&frozen, unchanged_until), schema, scans)
+        })?;
         let input = self.handover.input.lock().clone();
         let summary = Summary {
             subject: Subject { input, ..self.handover.subject.clone() },
@@ -130,49 +132,14 @@ impl Computation {
         before(cuts.first().map_or(*at, |cut| cut.lsn.min(*at))).max(lsn)
     }
 
-    /// Waits until the awaited rows can be read, and stores the step to them from the `old` rows, which are those of the
-    /// LSN `after`. Returns the relation that has them, and their LSN.
-    fn compare_with_awaited(
-        &self,
-        writer: &mut Writer<'_>,
-        old: &Published,
-        after: Lsn,
-    ) -> Result<(Arc<SharedView>, Lsn), RunError> {
-        let copied = writer.heads.len();
-        loop {
-            let awaited = self.handover.awaited.lock().clone().expect("only this function ends the wait");
-            let new = &awaited.run;
-            new.request(new.shard.applied());
-            let compared = match new_rows(new, awaited.lsn_min) {
-                // A further migration can end a stall.
-                Err(SnapshotError::NotYet { .. } | SnapshotError::Stalled { .. }) => None,
-                Err(error) => Some(Err(blocked(error))),
-                Ok(scans) => {
-                    writer.heads.truncate(copied);
-                    Some(self.compare_converted(writer, (old, after), &new.schema, scans))
-                }
-            };
-
-            // If other rows are awaited by now, the compared ones are being discarded, and the comparison is repeated.
-            if let Some(end) = compared
-                && self.handover.awaited.lock().take_if(|present| Arc::ptr_eq(present, &awaited)).is_some()
-            {
-                return Ok((Arc::clone(new), end?));
-            }
-            self.pause()?;
-        }
-    }
-
     /// Gives the stored changes and the `old` rows the types of `schema`, and stores the step to the rows of `scans`.
-    /// Returns the LSN of those.
     fn compare_converted(
         &self,
         writer: &mut Writer<'_>,
         (old, after): (&Published, Lsn),
         schema: &Schema,
         scans: [Snapshot; 2],
-    ) -> Result<Lsn, RunError> {
-        let end = scans[0].lsn;
+    ) -> Result<(), RunError> {
         let old_schema = nullable(&self.old.schema);
         let new_schema = nullable(schema);
         writer.change_types(&new_schema)?;
@@ -181,8 +148,7 @@ impl Computation {
             with_types(&rows?, &old_schema, &new_schema).map_err(|error| self.old.unreadable(error))
         };
         let old_rows = self.old.snapshot_of(old, old.lsn).map_err(blocked)?;
-        writer.compare(after, old_rows.with_erased_rows().map(convert), scans)?;
-        Ok(end)
+        writer.compare(after, old_rows.with_erased_rows().map(convert), scans)
     }
 }
 
