@@ -93,6 +93,8 @@ def test_a_sink_continues_if_an_erasure_comes_while_it_is_switched_to_that_table
         app.sql("INSERT INTO numbers SELECT n, 2 FROM generate_series(1, 400) n", f"CREATE OR REPLACE SINK feed FROM people INTO {target}",
                 "ERASE FROM people WHERE id = 2")
         app.expect("SELECT id FROM people", [(1,)])
+        kept = "SELECT DISTINCT place FROM daybook.erasures WHERE state = 'waiting' AND place LIKE 'unsent changes%'"
+        app.wait_for_rows(kept, [("unsent changes of sink feed",)])
 
         app.sql("ALTER SINK feed RESUME")
         app.wait_for_rows("SELECT place FROM daybook.erasures WHERE state = 'waiting'", [])

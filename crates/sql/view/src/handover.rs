@@ -76,7 +76,7 @@ pub(crate) struct Subject {
     /// The name of the state that the sink reads from `at` on.
     pub input: String,
     pub at: Lsn,
-    /// The topics of the earlier input. Its rows have no record that was erased up to `free_of_erased_up_to`.
+    /// The topics of both inputs. Their rows have no record that was erased up to `free_of_erased_up_to`.
     topics: BTreeSet<TopicId>,
     free_of_erased_up_to: Lsn,
     /// Whether the sink cannot continue without it. An erasure then waits until the sink has passed it.

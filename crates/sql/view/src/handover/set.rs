@@ -265,8 +265,15 @@ impl Handovers {
             subject.topics.extend(&earlier.subject.topics);
             subject.free_of_erased_up_to = subject.free_of_erased_up_to.min(earlier.subject.free_of_erased_up_to);
         }
-        if !is_required && subject.has_erased_rows(&self.shard.erasures()) {
+        let erasures = self.shard.erasures();
+        if !subject.has_erased_rows(&erasures) {
+            subject.free_of_erased_up_to = subject.free_of_erased_up_to.max(erasures.last_lsn());
+        } else if !is_required {
             return;
+        }
+        // The difference also has rows of the new input, which can come from other topics.
+        if !is_rebuilt {
+            subject.topics.extend(self.topics_of(new));
         }
 
         let dir = self.dir.join(Uuid::new_v4().to_string());
