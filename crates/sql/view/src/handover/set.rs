@@ -214,14 +214,26 @@ impl Handovers {
         drop(changing);
 
         let deadline = Instant::now() + REPLACED_KEPT;
-        while self.reading(relation).iter().any(|handover| handover.is_copying()) && Instant::now() < deadline {
+        while !self.copying_before_discard(relation).is_empty() && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
         }
 
         // A copy that continued after the discard would lack the erased keys. Without the handover, its sink fails.
-        for late in self.reading(relation).iter().filter(|handover| handover.is_copying()) {
+        for late in self.copying_before_discard(relation) {
             late.discard();
         }
+    }
+
+    /// The handovers that have yet to copy the present changes of `relation`. One that continues another handover needs
+    /// only later changes, if that other one waits for the next rows of `relation`.
+    fn copying_before_discard(&self, relation: &Arc<SharedView>) -> Vec<Arc<Handover>> {
+        let mut copying = self.reading(relation);
+        copying.retain(|handover| {
+            let is_continued = |other: &Arc<Handover>| other.subject.at < handover.subject.at && other.awaits(relation);
+            handover.is_copying()
+                && (handover.is_rebuilt || !self.of_sink(handover.subject.sink).iter().any(is_continued))
+        });
+        copying
     }
 
     /// Makes the handovers that wait for the rows of `old` wait for those of `new` from `lsn_min` on. Returns their
@@ -256,7 +268,7 @@ impl Handovers {
         // erasure in one of these topics removes it, or waits for its removal.
         let applied_erasure = || Some(old.published.read().as_ref()?.table.as_ref()?.identity.erased);
         let free_of_erased_up_to = match old.is_table {
-            true => applied_erasure().filter(|_| is_rebuilt).unwrap_or_else(|| self.shard.erasures().last_lsn()),
+            true => applied_erasure().unwrap_or_else(|| self.shard.erasures().last_lsn()),
             false => old.registration.free_of_erased_up_to().max(old.links().origin),
         };
         let topics = self.topics_of(old);
@@ -410,6 +422,10 @@ impl Handovers {
 impl Handover {
     fn is_copying(&self) -> bool {
         self.is_copying.load(Ordering::Acquire)
+    }
+
+    fn awaits(&self, run: &Arc<SharedView>) -> bool {
+        self.awaited.lock().as_ref().is_some_and(|awaited| Arc::ptr_eq(&awaited.run, run))
     }
 
     /// If it waits for the rows of `old`, makes it wait for those of `new` from `lsn_min` on, and returns true. `state` is
