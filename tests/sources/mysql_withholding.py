@@ -64,6 +64,33 @@ class Withholding:
         assert self.rows("old") == [("1", "****")]
         self.topics_without_hidden_values()
 
+    def exchange_with_excluded_table(self, **options):
+        """The option `tables` has the full name of the table that gets the excluded row."""
+        self.sql("""CREATE TABLE old (id INT PRIMARY KEY, card TEXT); CREATE TABLE pay LIKE old; ALTER TABLE pay PARTITION BY HASH (id);
+            INSERT INTO old VALUES (1, 'hidden')""")
+        self.create(exclude_tables=f"{self.database}.old", **options)
+        self.pause()
+        self.alter(f"ADD TABLE {self.database}.pay")
+        self.alter("RESUME")
+        self.catch_up()
+        self.sql("ALTER TABLE pay EXCHANGE PARTITION p0 WITH TABLE old")
+
+    def check_exchange_with_excluded_table(self):
+        self.exchange_with_excluded_table()
+        self.sql("UPDATE pay SET card = 'hidden too'; DELETE FROM pay; INSERT INTO pay VALUES (2, 'open')")
+        self.catch_up()
+        self.daybook.sql(self.waiting()["pay"].partition("as it is then: ")[2].partition(";")[0])
+        wait_until(self.status, lambda: self.rows("pay") == [("2", "open")])
+        self.topics_without_hidden_values()
+
+    def check_exchange_without_copies(self):
+        """The whole source stops, and one decision lets it continue."""
+        self.exchange_with_excluded_table(snapshot="never")
+        wait_until(self.status, lambda: "exchanged rows" in (self.status()["reason"] or ""))
+        self.topics_without_hidden_values()
+        self.alter(f"COPY TABLE {self.database}.pay")
+        wait_until(self.status, lambda: self.rows("pay") == [("1", "hidden")])
+
     def check_column_grants(self):
         self.sql(f"""CREATE TABLE t (id INT PRIMARY KEY, secret TEXT, note TEXT, later TEXT); INSERT INTO t VALUES (1, 'hidden', 'a', 'x');
             CREATE TABLE keyed (a INT, b CHAR(9), PRIMARY KEY (a, b)); INSERT INTO keyed VALUES (1, 'hidden');

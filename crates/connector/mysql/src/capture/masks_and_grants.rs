@@ -17,7 +17,7 @@
 
 use daybook_connector_api::source::CaptureError;
 use daybook_connector_statements::source::{NameChange, SnapshotMode, TableName, Treatment};
-use daybook_database::{Obstacles, TableEncoding};
+use daybook_database::{Obstacles, TableEncoding, can_stop_alone};
 use tokio::time::Instant;
 
 use super::Capture;
@@ -52,6 +52,13 @@ impl Capture {
         for change in &names.changes {
             progress.lineage.apply(source, change, |name| selects(source, connection, name));
         }
+
+        let stops_source = |name: &TableName| {
+            progress.lineage.waits(0, name) && !can_stop_alone(source, name, progress.tables.is_running(name))
+        };
+        open.changes.has_stopping_exchange |= names.changes.iter().any(
+            |change| matches!(change, NameChange::Exchange(one, other) if stops_source(one) || stops_source(other)),
+        );
 
         // A *scratch* table is the temporary table of a migration tool, which the source skips. After one is created,
         // the catalog shows which table is being migrated.

@@ -59,6 +59,8 @@ pub(super) struct TransactionChanges {
     pub batch: Batch,
     pub is_partly_sent: bool,
     pub is_xa: bool,
+    /// Whether an exchange of a partition makes a table wait for a decision, and the whole source must stop with it.
+    pub has_stopping_exchange: bool,
     /// The number of changes in each table.
     pub counts: BTreeMap<TableName, u64>,
     /// The records and events in `batch` at each savepoint since the last part was sent.
@@ -236,6 +238,11 @@ impl Capture {
     async fn publish(&mut self, mut changes: TransactionChanges) -> Result<(), CaptureError> {
         self.add_missed_cascades(&mut changes.effects);
         self.output.ready.append(changes.batch);
+        // A decision counts only for the exchanges that were read before it. If the next run read this one again, the
+        // table would wait again.
+        if changes.has_stopping_exchange {
+            self.output.flush(&self.progress).await;
+        }
         if !changes.effects.is_empty() {
             self.apply_effects(changes.effects.into_iter().collect()).await?;
         }

@@ -119,6 +119,15 @@ impl DatabaseSource {
         let excluded = self.options().text("exclude_tables").into_iter().map(str::to_owned).chain([name.to_string()]);
         let exclude = self.statement_to_set("exclude_tables", excluded);
 
+        if self.lineage.row_rules.awaits_copy_request(name) {
+            let what = format!("{name} waits for a decision: it has exchanged rows with an excluded table");
+            let hint = format!(
+                "To keep these rows hidden, first remove them from {name} in the database. To publish the table as it \
+                 is then: ALTER SOURCE {source} COPY TABLE {name};"
+            );
+            return Some(SqlError::invalid_parameter(what).with_hint(hint));
+        }
+
         if self.lineage.row_rules.was_excluded(table.id, name) {
             let what = format!("{name} waits for a decision: its rows were excluded under another name");
             let publish = format!("ALTER SOURCE {source} ADD TABLE {name};");

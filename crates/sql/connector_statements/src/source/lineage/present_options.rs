@@ -81,12 +81,14 @@ impl DatabaseSource {
     }
 
     /// The option `tables` with present names. A name that was freed by a rename is omitted, unless another table has
-    /// taken it.
+    /// taken it. So is the name of a waiting table, because it would override the exclusion of that table.
     fn present_selections(&self, captured: &[&TableName]) -> Vec<TableSelection> {
+        let waiting = self.waiting_tables();
         let mut selections = Vec::new();
         for selection in &self.tables {
             match selection.name() {
                 Some(name) if self.has_moved(selection) && !self.lineage.names.is_reused(&name) => {}
+                Some(name) if waiting.contains(&name) => {}
                 Some(name) => selections.push(self.present_selection(&name)),
                 // A new source refuses the pattern for a schema that was renamed.
                 None if self.has_moved(selection) && !captured.iter().any(|table| selection.takes(table)) => {}
@@ -100,7 +102,6 @@ impl DatabaseSource {
         let moved = moved.filter(|present| self.lineage.names.is_reused(present));
         let lists = self.existing_entries().filter(|entry| !entry.listed.is_empty()).map(|entry| &entry.table);
         let others = BTreeSet::from_iter(moved.chain(lists).chain(self.lineage.row_rules.filtered_aliases()));
-        let waiting = self.waiting_tables();
         // These are the captured tables (`takes`) whose exact name is not in the option yet (`names`).
         let others = others.into_iter().filter(|name| self.takes(name) && !self.names(name) && !waiting.contains(name));
         selections.extend(others.map(|name| self.present_selection(name)));
@@ -145,12 +146,14 @@ impl DatabaseSource {
         masks
     }
 
-    /// The tables that this source does not capture until the user names them, because they can be copies of hidden
+    /// The tables that this source does not capture until the user decides, because they can be copies of hidden
     /// values, or were excluded under another name. A new source would capture them without asking.
     fn waiting_tables(&self) -> BTreeSet<&TableName> {
         let suspects = self.lineage.followed.iter().filter(|entry| entry.waits() && !entry.is_gone);
         let waiting = suspects.map(|entry| &entry.table).chain(self.lineage.row_rules.excluded_aliases());
-        waiting.filter(|name| self.takes(name) && !self.has_decided(name)).collect()
+        let is_undecided =
+            |name: &TableName| !self.has_decided(name) || self.lineage.row_rules.awaits_copy_request(name);
+        waiting.filter(|name| self.takes(name) && is_undecided(name)).collect()
     }
 
     /// The entries of the tables that still exist, except those that are only suspected to be copies.

@@ -13,6 +13,9 @@
 //! name of its partition or child. To rename an excluded table and to attach it to a captured one are two deliberate
 //! acts, so together they end its exclusion.
 //!
+//! If the options named a table before its exchange with an excluded one, that name is not a decision about the rows that
+//! it has received. Such a table waits until the user requests a copy of it with `ALTER SOURCE … COPY TABLE`.
+//!
 //! `RowRules` is stored with the position of the source. PostgreSQL has ids for its tables, so its rules follow each
 //! read of the catalog (`observe`). MySQL has none, so its rules follow the statements that change names (`apply`), and
 //! each id is 0.
@@ -69,6 +72,10 @@ struct Alias {
     id: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     is_gone: bool,
+    /// For a table that the options already named when it got excluded rows by an exchange, how many copies of it the
+    /// user had requested until then. The next request ends the alias.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    copies: Option<usize>,
 }
 
 impl DatabaseSource {
@@ -132,6 +139,11 @@ impl DatabaseSource {
         ancestors.filter(|table| table.is_selected || self.is_outbox(&table.name)).collect()
     }
 
+    /// How often the user has run `ALTER SOURCE … COPY TABLE` for this name.
+    fn requested_copies(&self, table: &TableName) -> usize {
+        self.copied_again.iter().filter(|name| *name == table).count()
+    }
+
     /// The condition that the option `tables` has for exactly this name.
     fn written_filter(&self, name: &TableName) -> Option<&String> {
         self.selection(name).filter(|_| self.names(name))?.filter.as_ref()
@@ -142,6 +154,11 @@ impl RowRules {
     /// Whether the table was excluded under another name, and the user has not decided about its new name.
     pub fn was_excluded(&self, id: u32, table: &TableName) -> bool {
         self.0.iter().any(|entry| matches!(entry.rule, Rule::Exclusion(_)) && entry.has_alias(id, table))
+    }
+
+    /// Whether the table has got excluded rows by an exchange, and waits although the options name it.
+    pub fn awaits_copy_request(&self, table: &TableName) -> bool {
+        self.0.iter().flat_map(|entry| &entry.aliases).any(|alias| alias.name == *table && alias.copies.is_some())
     }
 
     /// The name in the option `tables` whose condition hides rows that the table `id` would publish.
@@ -227,7 +244,10 @@ impl RowRules {
 
         self.0.retain(|entry| rules.contains(&entry.rule));
         for entry in &mut self.0 {
-            entry.aliases.retain(|alias| !entry.rule.is_overridden(source, &alias.name));
+            entry.aliases.retain(|alias| match alias.copies {
+                Some(copies) => source.requested_copies(&alias.name) <= copies,
+                None => !entry.rule.is_overridden(source, &alias.name),
+            });
         }
         for rule in rules {
             if self.0.iter().all(|entry| entry.rule != rule) {
@@ -356,10 +376,10 @@ impl FollowedRule {
     fn apply(&mut self, source: &DatabaseSource, change: &NameChange) {
         match change {
             NameChange::Exchange(one, other) if self.applies_to_name(source, one) => {
-                self.record_alias(source, 0, other)
+                self.record_exchange(source, other)
             }
             NameChange::Exchange(one, other) if self.applies_to_name(source, other) => {
-                self.record_alias(source, 0, one)
+                self.record_exchange(source, one)
             }
             NameChange::Rename { from, to } => {
                 self.mark_aliases_gone(|name| name == from);
@@ -376,15 +396,25 @@ impl FollowedRule {
         }
     }
 
-    /// Records the current name of a table to which the rule applies.
-    fn record_alias(&mut self, source: &DatabaseSource, id: u32, name: &TableName) {
-        if self.rule.matches(source, name) || self.rule.is_overridden(source, name) {
+    /// Records that the table `name` has got the rows of a table to which the rule applies. The outbox need not wait,
+    /// because rows that arrive by an exchange do not become events.
+    fn record_exchange(&mut self, source: &DatabaseSource, name: &TableName) {
+        if !self.rule.is_overridden(source, name) || source.is_outbox(name) {
+            self.record_alias(source, 0, name);
             return;
         }
-        let new = Alias { name: name.clone(), id, is_gone: false };
-        match self.aliases.iter_mut().find(|alias| alias.name == *name) {
-            Some(old) => *old = new,
-            None => self.aliases.push(new),
+        let copies = Some(source.requested_copies(name));
+        self.aliases.retain(|alias| alias.name != *name);
+        self.aliases.push(Alias { name: name.clone(), id: 0, is_gone: false, copies });
+    }
+
+    /// Records the current name of a table to which the rule applies.
+    fn record_alias(&mut self, source: &DatabaseSource, id: u32, name: &TableName) {
+        if let Some(old) = self.aliases.iter_mut().find(|alias| alias.name == *name) {
+            old.id = id;
+            old.is_gone = false;
+        } else if !self.rule.matches(source, name) && !self.rule.is_overridden(source, name) {
+            self.aliases.push(Alias { name: name.clone(), id, is_gone: false, copies: None });
         }
     }
 

@@ -371,6 +371,27 @@ fn a_table_waits_after_an_exchange_with_an_excluded_one() {
 }
 
 #[test]
+fn a_named_table_waits_after_each_exchange_with_an_excluded_one() {
+    let tables = vec![table(0, "pay", "id note"), table(0, "hidden", "id note")];
+    for (options, published) in [("tables = '*.*, pay'", "id note"), ("mask = 'pay.note'", "id *")] {
+        let mut capture = Capture::new(&format!("{options}, exclude_tables = 'public.hidden'"), tables.clone());
+        for (one, other) in [("pay", "hidden"), ("hidden", "pay")] {
+            capture.apply(&[NameChange::Exchange(name(one), name(other))]);
+            capture.apply(&[rename("pay", "between"), rename("between", "pay")]);
+            capture.observe(tables.clone());
+            assert_eq!(capture.published(&tables[0]), "stopped");
+
+            let dumped = capture.source.with_present_names(&[&name("pay")]).unwrap();
+            assert!(!DatabaseSource::of(&dumped).unwrap().takes(&name("pay")));
+
+            capture.alter("ALTER SOURCE s COPY TABLE pay");
+            capture.observe(tables.clone());
+            assert_eq!(capture.published(&tables[0]), published);
+        }
+    }
+}
+
+#[test]
 fn an_exclusion_follows_statements_but_not_the_copies_of_migration_tools() {
     let tables = vec![table(0, "pay", "id"), table(0, "users", "id")];
     let mut capture = Capture::new("exclude_tables = 'public.pay, *.*_new'", tables);
