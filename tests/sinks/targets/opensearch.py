@@ -159,12 +159,13 @@ class OpenSearch(Target):
     def check_changed_types(self, test):
         """The sink stops if a field cannot hold its new values, and continues when the index is deleted."""
         sql = test.daybook.sql
-        sql("CREATE TABLE retyped_items (id int PRIMARY KEY)")
-        sql("INSERT INTO retyped_items VALUES (1)")
+        sql("CREATE TABLE retyped_items (id int PRIMARY KEY, extra jsonb)")
+        sql("INSERT INTO retyped_items VALUES (1, '[]')")
         for number, (before, after, field, query) in enumerate([
             ("jsonb_build_object('n', id)", "jsonb_build_object('n', id + 0.5)", "v.n", {"term": {"v.n": 1.5}}),
             ("id::real", "id + 0.000000001::float8", "v", {"range": {"v": {"gt": 1}}}),
             ("id::text", "id * 10", "v", {"range": {"v": {"gt": 9}}}),
+            ("extra", "jsonb_build_object('n', id)", "v", {"term": {"v.n": 1}}),
         ]):
             name = f"retyped_{number}"
             sql(f"CREATE MATERIALIZED VIEW {name}_view AS SELECT id, {before} AS v FROM retyped_items")

@@ -48,8 +48,8 @@ impl CheckedIndex<'_> {
             let name = column.name();
             let field = name.split('.').fold(mappings, |parent, part| &parent["properties"][part]);
             match (spec.json_shapes.get(name), Values::of_column(column)) {
-                // A JSON column is only stored if its fields would exceed a limit of the index.
-                (Some(shape), _) => self.check_shape(name, field, shape, true)?,
+                // A JSON column may be only stored by a user's choice, or because of a limit of the index.
+                (Some(shape), _) => self.check_shape(name, field, shape, *field != nested_fields::only_stored())?,
                 (None, Some(values)) => self.check_field(name, field, values)?,
                 (None, None) => {}
             }
@@ -93,6 +93,13 @@ impl CheckedIndex<'_> {
             true => "write to a new data stream or alias whose index template defines the field",
             false => "delete the index, so that the sink creates and fills it again",
         };
+        if field["enabled"] == false {
+            return Err(TargetError::Invalid(format!(
+                "{path} can have {}, but its field in {} only stores values, so searches would miss them; {remedy}",
+                values.description(),
+                self.name
+            )));
+        }
         Err(TargetError::Invalid(format!(
             "{path} can have {}, but its field in {} has the type {}, so searches would miss values; cast it to that \
              type, or {remedy}",

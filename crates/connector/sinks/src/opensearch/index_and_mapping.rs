@@ -73,7 +73,12 @@ impl Index {
         }
         if !nested.is_empty() {
             let mut all = properties.clone();
-            all.extend(nested);
+            for (column, field) in nested {
+                if let Some(fallback) = properties.get_mut(&column) {
+                    *fallback = nested_fields::over_limit();
+                }
+                all.insert(column, field);
+            }
             let answer = client.send(Method::PUT, &path, &json!({"properties": all})).await?;
             // The index limits the number and the depth of its fields. It must then still store the JSON values.
             if answer.status != 400 {

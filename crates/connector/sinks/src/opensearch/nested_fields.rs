@@ -35,7 +35,14 @@ pub(super) fn missing(wanted: Map<String, Value>, mappings: &Value) -> Map<Strin
     lacking
 }
 
+/// The field for values without a known shape. `dynamic` has no effect in it, but distinguishes it from a field that a user
+/// has disabled, and from [`over_limit`]. Only this one is refused when its values get a shape.
 pub(super) fn only_stored() -> Value {
+    json!({"type": "object", "enabled": false, "dynamic": "false"})
+}
+
+/// The field for a column with a known shape, if the index cannot have a field for each of its parts.
+pub(super) fn over_limit() -> Value {
     json!({"type": "object", "enabled": false})
 }
 
