@@ -28,6 +28,8 @@ class OpenSearch(Target):
         # For each of the next bulk requests, whether all of it is rejected, or only its first item.
         self.overloads = []
         self.last_bulk = None
+        # The data streams or aliases that roll over directly before the next bulk request.
+        self.rollovers = []
 
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(self.certificates / "server.pem", self.certificates / "server.key")
@@ -254,6 +256,28 @@ class OpenSearch(Target):
         sink.alter("RESUME")
         sink.compare()
 
+    def check_types_after_rollover(self, test):
+        """A new index gets the types of the sink. If a write reaches it first and gets a wrong type, the sink fails."""
+        sql = test.daybook.sql
+        self.request("PUT", "/_index_template/priced", {"index_patterns": ["priced"], "data_stream": {"timestamp_field": {"name": "moment"}}})
+        self.request("PUT", "/_data_stream/priced")
+        self.request("PUT", "/aliased-000001", {"aliases": {"aliased": {"is_write_index": True}}})
+        for name in ("priced", "aliased"):
+            table = test.table(["id", "moment", "measure"], upserts=False)
+            sink = test.sink(self, table, name=name)
+            for id in range(2):
+                self.request("POST", f"/{name}/_rollover")
+                table.put(id, moment="2026-01-31T12:00:00Z", measure=1.000000001)
+                sink.wait()
+            assert self.request("POST", f"/{name}/_count", {"query": {"range": {"measure": {"gt": 1}}}})["count"] == 2
+
+            self.rollovers = [name]
+            table.put(2, moment="2026-01-31T12:00:00Z", measure=1.000000001)
+            failed = f"SELECT name FROM daybook.sinks WHERE name = '{name}' AND last_error LIKE '%measure can have%float%'"
+            wait_until("the sink fails", lambda failed=failed: sql(failed))
+            sql(f"DROP SINK {name}")
+            test.sinks.remove(sink)
+
     def check_data_stream(self, test):
         """Rows that are sent again neither stop the sink nor appear twice."""
         self.request("PUT", "/_index_template/events", {"index_patterns": ["events"], "data_stream": {"timestamp_field": {"name": "moment"}}})
@@ -289,6 +313,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
             return 401, b"Unauthorized"
         if "/_bulk" in self.path:
             target.last_bulk = self.path, body
+            while target.rollovers:
+                target.request("POST", f"/{target.rollovers.pop()}/_rollover")
         if "/_bulk" not in self.path or not target.overloads:
             return target.forward(self.command, self.path, body)
 

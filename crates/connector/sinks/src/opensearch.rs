@@ -217,7 +217,7 @@ impl Target for OpenSearchTarget {
 
     async fn check_idle(&mut self) -> Result<(), TargetError> {
         match self.index.follow_history(&self.client, &mut self.document.state.history).await? {
-            true => Ok(()),
+            true => self.index.follow_rollover(&self.client, &self.spec).await,
             false => Err(TargetError::Unavailable(format!("{} was replaced, restored or restarted", self.index.name))),
         }
     }
@@ -365,6 +365,7 @@ impl OpenSearchTarget {
     }
 
     async fn send(&mut self, bulk: Bulk) -> Result<Vec<RefusedRow>, TargetError> {
+        self.index.follow_rollover(&self.client, &self.spec).await?;
         self.has_uncommitted_writes = true;
         bulk.send(&self.client, &self.index.bulk_path(self.document.state.epoch)).await
     }

@@ -36,8 +36,7 @@ enum Values {
 /// An index that the sink writes.
 pub(super) struct CheckedIndex<'a> {
     pub name: &'a str,
-    /// Whether it belongs to a data stream or an alias. After a rollover, the server itself chooses the types that no
-    /// template defines, and takes `float` for all fractions.
+    /// Whether it belongs to a data stream or an alias.
     pub rolls_over: bool,
 }
 
@@ -84,8 +83,7 @@ impl CheckedIndex<'_> {
     }
 
     fn check_field(&self, path: &str, field: &Value, values: Values) -> Result<(), TargetError> {
-        let is_default_of_server = self.rolls_over && values == Values::Fractions && type_of(field) == "float";
-        if field.is_null() || is_default_of_server || values.fit(field) {
+        if field.is_null() || values.fit(field) {
             return Ok(());
         }
 

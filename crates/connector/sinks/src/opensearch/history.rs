@@ -20,7 +20,7 @@ const DATA_STREAM_PREFIX: &str = ".ds-";
 /// Identifies the contents of an index. For a data stream or an alias, that is the index with the highest name.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    index: String,
+    pub index: String,
     id: String,
 }
 
@@ -53,6 +53,19 @@ impl Histories {
 
     pub fn latest(&self) -> Option<History> {
         self.ids.last_key_value().map(|(index, id)| History { index: index.clone(), id: id.clone() })
+    }
+
+    /// The history of the index to which a data stream or an alias sends its writes now.
+    pub async fn written(&self, client: &Client) -> Result<Option<History>, TargetError> {
+        if self.ids.len() == 1 || self.ids.keys().any(|index| index.starts_with(DATA_STREAM_PREFIX)) {
+            return Ok(self.latest());
+        }
+
+        // The indexes of an alias can have any names.
+        let found: Value = client.get(&format!("{}/_alias", self.name)).await?.json()?;
+        let is_written = |index: &str| found[index]["aliases"][&self.name]["is_write_index"] == true;
+        let written = self.ids.iter().find(|(index, _)| is_written(index));
+        Ok(written.map(|(index, id)| History { index: index.clone(), id: id.clone() }))
     }
 
     /// Whether the documents that were written under `earlier` still exist, unless they have expired.

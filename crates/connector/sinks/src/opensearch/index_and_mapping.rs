@@ -1,8 +1,9 @@
 //! Prepares the index that an OpenSearch sink writes.
 //!
-//! It creates the index, and adds a field to its mapping for each column. It also manages the aliases through which the
-//! sink writes. Each connection has its own alias, named after its *epoch*, and removes those of earlier connections. A
-//! former leader can then no longer write.
+//! It creates the index, and adds a field to its mapping for each column, also in the new index after a rollover.
+//! It also manages the aliases through which the sink writes.
+//! Each connection has its own alias, named after its *epoch*, and removes those of earlier connections. A former leader
+//! can then no longer write.
 
 use arrow::datatypes::Field;
 use daybook_connector_api::sink::{Epoch, SinkMode, TargetError, TargetSpec, check_owner};
@@ -21,6 +22,8 @@ pub(super) struct Index {
     /// Whether it is a data stream or an alias, whose indexes change. They take only appends, which an earlier writer can
     /// repeat without harm.
     pub rolls_over: bool,
+    /// If it rolls over, the index that got its writes when the fields were last checked and added.
+    prepared: Option<History>,
 }
 
 #[derive(Deserialize)]
@@ -38,10 +41,8 @@ impl Index {
         name: String,
         owner: Option<&str>,
     ) -> Result<Self, TargetError> {
-        let mut index = Self { name, rolls_over: false };
+        let mut index = Self { name, rolls_over: false, prepared: None };
         let name = &index.name;
-        let mut properties =
-            Map::from_iter(spec.schema.fields().iter().map(|field| (field.name().clone(), mapping(field))));
 
         // The fields are added afterwards, so that those of an index template take precedence.
         let path = format!("{name}/_mapping");
@@ -62,39 +63,33 @@ impl Index {
                 "{name} is an alias or a data stream; name an index, or use mode = 'append'"
             )));
         }
-        // For JSON columns whose structure the query determines, the parts get fields too, so that they can be
-        // searched.
-        let mut nested = nested_fields::searchable(&spec.json_shapes);
-        for (existing_name, existing) in &indexes {
-            CheckedIndex { name: existing_name, rolls_over: existing_name != name }
-                .check(spec, &existing["mappings"])?;
-            properties.retain(|column, _| !is_mapped(column, &existing["mappings"]));
-            nested = nested_fields::missing(nested, &existing["mappings"]);
-        }
-        if !nested.is_empty() {
-            let mut all = properties.clone();
-            for (column, field) in nested {
-                if let Some(fallback) = properties.get_mut(&column) {
-                    *fallback = nested_fields::over_limit();
-                }
-                all.insert(column, field);
-            }
-            let answer = client.send(Method::PUT, &path, &json!({"properties": all})).await?;
-            // The index limits the number and the depth of its fields. It must then still store the JSON values.
-            if answer.status != 400 {
-                answer.check()?;
-                properties.clear();
-            }
-        }
-        if !properties.is_empty() {
-            client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
-        }
+        check_fields(spec, name, &indexes)?;
+        add_fields(client, spec, name, &Vec::from_iter(indexes.values())).await?;
 
         // Only the error matters here. It refuses a data stream or an alias that could lose confirmed writes in a
         // crash.
         Histories::read(client, name).await?;
         index.rolls_over = !indexes.contains_key(name);
         Ok(index)
+    }
+
+    /// If a data stream or an alias has begun to write to another index, adds the fields that this index lacks. The server
+    /// would otherwise choose their types from the first values. Fails if it has already chosen a type that cannot hold
+    /// its column.
+    ///
+    /// A rollover can happen between this call and a write, so call it again before the write is committed.
+    pub async fn follow_rollover(&mut self, client: &Client, spec: &TargetSpec) -> Result<(), TargetError> {
+        if !self.rolls_over {
+            return Ok(());
+        }
+        let written = Histories::read(client, &self.name).await?.written(client).await?;
+        let Some(written) = written.filter(|written| self.prepared.as_ref() != Some(written)) else { return Ok(()) };
+
+        let indexes: Map<String, Value> = client.get(&format!("{}/_mapping", self.name)).await?.json()?;
+        check_fields(spec, &self.name, &indexes)?;
+        add_fields(client, spec, &written.index, &Vec::from_iter(indexes.get(&written.index))).await?;
+        self.prepared = Some(written);
+        Ok(())
     }
 
     /// Replaces `history` with the present one. A *history* consists of ids of the index that change when it is
@@ -180,6 +175,47 @@ pub(super) fn name_in(spec: &TargetSpec, option: &str, default: &str) -> Result<
 pub(super) async fn create(client: &Client, name: &str, definition: &Value) -> Result<(), TargetError> {
     let answer = client.send(Method::PUT, name, definition).await?;
     if answer.error()["type"] == "resource_already_exists_exception" { Ok(()) } else { answer.check() }
+}
+
+/// Fails if a field cannot hold its column. `indexes` is the server's answer to a request for the mapping of `name`.
+fn check_fields(spec: &TargetSpec, name: &str, indexes: &Map<String, Value>) -> Result<(), TargetError> {
+    for (existing_name, existing) in indexes {
+        CheckedIndex { name: existing_name, rolls_over: existing_name != name }.check(spec, &existing["mappings"])?;
+    }
+    Ok(())
+}
+
+/// Adds the fields to `name` that none of its `indexes` has.
+async fn add_fields(client: &Client, spec: &TargetSpec, name: &str, indexes: &[&Value]) -> Result<(), TargetError> {
+    let path = format!("{name}/_mapping");
+    let mut properties =
+        Map::from_iter(spec.schema.fields().iter().map(|field| (field.name().clone(), mapping(field))));
+    // For JSON columns whose structure the query determines, the parts get fields too, so that they can be
+    // searched.
+    let mut nested = nested_fields::searchable(&spec.json_shapes);
+    for existing in indexes {
+        properties.retain(|column, _| !is_mapped(column, &existing["mappings"]));
+        nested = nested_fields::missing(nested, &existing["mappings"]);
+    }
+    if !nested.is_empty() {
+        let mut all = properties.clone();
+        for (column, field) in nested {
+            if let Some(fallback) = properties.get_mut(&column) {
+                *fallback = nested_fields::over_limit();
+            }
+            all.insert(column, field);
+        }
+        let answer = client.send(Method::PUT, &path, &json!({"properties": all})).await?;
+        // The index limits the number and the depth of its fields. It must then still store the JSON values.
+        if answer.status != 400 {
+            answer.check()?;
+            properties.clear();
+        }
+    }
+    if !properties.is_empty() {
+        client.send(Method::PUT, &path, &json!({"properties": properties})).await?.check()?;
+    }
+    Ok(())
 }
 
 fn is_mapped(column: &str, mappings: &Value) -> bool {
