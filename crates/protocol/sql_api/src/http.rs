@@ -60,8 +60,8 @@ pub fn routes() -> Routes {
 
     Routes::group("SQL", ())
         .add(statements.for_end_users(), query::run_all)
-        .add(changes.for_end_users().returns::<String>(200, "text/event-stream"), subscribe::one)
-        .add(shared.for_end_users().returns::<String>(200, "text/event-stream"), subscribe::several)
+        .add(changes.for_end_users().returns_event_stream(), subscribe::one)
+        .add(shared.for_end_users().returns_event_stream(), subscribe::several)
         .add(Route::get("/sql/history", "Get the range of the log for AS OF", SignedIn), catalog::history)
         .add(Route::get("/sql/relations", "List the visible tables and views", SignedIn), catalog::relations)
         .add(Route::get("/sources", "List the visible sources", SignedIn), catalog::sources)

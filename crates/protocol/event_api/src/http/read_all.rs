@@ -68,7 +68,7 @@ pub fn routes(group: Group) -> Group {
         route
             .parameters(&[PARAMETERS, parameters::PAGE_OR_FOLLOW, token::PARAMETERS].concat())
             .returns::<PageOut>(200, JSON)
-            .returns::<String>(200, "text/event-stream")
+            .returns_event_stream()
     };
 
     let query = Route::post("/query", "Read or follow the events that match a query", rights).accepts::<QueryIn>(JSON);

@@ -57,7 +57,7 @@ pub fn routes(group: Group) -> Group {
         .parameters(&[Parameter::query::<String>("from", "The first version to read, `start` or `end`.")])
         .parameters(parameters::PAGE_OR_FOLLOW)
         .returns::<PageOut>(200, JSON)
-        .returns::<String>(200, "text/event-stream");
+        .returns_event_stream();
     let event = get("/streams/{stream}/{version}", "Get the data of one event, or of `last`, as it was written");
 
     group.add(stream, page).add(event.returns::<serde_json::Value>(200, "*/*"), raw)

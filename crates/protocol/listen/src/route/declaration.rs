@@ -18,6 +18,18 @@ use crate::route::openapi::{Content, inline_schema};
 
 pub const JSON: &str = "application/json";
 
+/// One message of a response of the type `text/event-stream`, with the fields that the WHATWG specification defines.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "only the schema is used")]
+struct ServerSentEvent {
+    /// The kind of the message.
+    event: Option<String>,
+    /// The value that a client sends in the header `Last-Event-ID` to continue after this message.
+    id: Option<String>,
+    /// The content of the message, as JSON text.
+    data: String,
+}
+
 /// Who may call a route. The listener checks this before it reads the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
@@ -157,6 +169,11 @@ impl Route {
     pub fn returns<T: ToSchema>(mut self, status: u16, media_type: &'static str) -> Self {
         self.description.responses.push((status, Content::of::<T>(media_type)));
         self
+    }
+
+    /// Declares that the handler can answer with a stream of server-sent events.
+    pub fn returns_event_stream(self) -> Self {
+        self.returns::<ServerSentEvent>(200, "text/event-stream")
     }
 
     /// Refuses query parameters that are not declared, so that mistakes are not silently ignored.
