@@ -169,6 +169,23 @@ def test_dbt_replaces_a_view_that_it_believes_to_be_dropped():
         assert delivered(app, receiver) == [("deleted", 9)]
 
 
+def test_dbt_replaces_a_plain_view_that_it_believes_to_be_dropped():
+    with Deployment() as app:
+        app.sql("CREATE TABLE items (id int PRIMARY KEY)", "INSERT INTO items VALUES (1), (2), (3)",
+                "CREATE VIEW chosen AS SELECT id FROM items", "CREATE MATERIALIZED VIEW total AS SELECT sum(id) FROM chosen")
+        model = ["BEGIN", "CREATE VIEW chosen__dbt_tmp AS SELECT id FROM items WHERE id < 3", "ALTER TABLE chosen__dbt_tmp RENAME TO chosen"]
+        assert app.refusal(*model).sqlstate == "42P07"
+
+        app.create_user("ann")
+        app.sql("GRANT SELECT ON items TO ann", "GRANT CREATE ON SCHEMA public TO ann")
+        assert app.refusal("SET application_name = dbt", *model, "COMMIT", user="ann").sqlstate == "42501"
+        assert app.sql("SELECT * FROM total") == [(6,)]
+
+        app.sql("SET application_name = dbt", *model, "COMMIT")
+        assert app.sql("SELECT * FROM total") == [(3,)]
+        assert app.sql("SELECT viewname FROM pg_views WHERE viewname LIKE 'chosen%'") == [("chosen",)]
+
+
 def capture_orders(app):
     app.upstream.sql("CREATE TABLE orders (id int PRIMARY KEY, amount int)", "INSERT INTO orders VALUES (1, 1), (2, 2), (3, 3), (4, 4)")
     app.capture()

@@ -223,10 +223,11 @@ def warehouse(store):
                    "postgres": dict(common, host="127.0.0.1", port=postgres.port, user=postgres.user, dbname="postgres", threads=1)}
         (store.directory / "profiles.yml").write_text(json.dumps({"warehouse": {"target": "daybook", "outputs": outputs}}))
 
-        for build in [1, 2, 3]:
+        for build in [1, 2, 3, 4]:
             write_seeds(store.directory / "seeds", build)
+            refresh = ["--full-refresh"] if build == 4 else []
             for target in outputs:
-                store.run("dbt", "build", "--target", target, "--vars", f"build: {build}")
+                store.run("dbt", "build", "--target", target, "--vars", f"build: {build}", *refresh)
 
             with psycopg.connect(host="127.0.0.1", port=postgres.port, user=postgres.user, dbname="postgres") as oracle:
                 for name, columns in relations:

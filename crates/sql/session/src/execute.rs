@@ -12,6 +12,7 @@ pub(crate) mod connection;
 pub(crate) mod copy_in;
 pub(crate) mod create_and_drop;
 pub(crate) mod cursor;
+mod dbt;
 pub(crate) mod definition_inputs;
 pub(crate) mod dump;
 pub(crate) mod erase;

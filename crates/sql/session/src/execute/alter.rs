@@ -11,8 +11,9 @@ use daybook_sql_catalog::REFRESH_OPTION;
 use daybook_statement::{Alter, AlterAction, TableAction};
 use daybook_text::sqlstate;
 
+use super::dbt::replacement_of_forgotten_view;
 use super::index::create_index;
-use super::pending::change_definition;
+use super::pending::{change_definition, change_together};
 use super::reserved_names::refuse_relation_name;
 use super::scheduled_view::{other_maintenance, set_options};
 use super::write::{Work, execute_write};
@@ -38,7 +39,13 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
     let name = name.clone();
     let change = match alter.action.clone() {
         AlterAction::Rename { to } if to == name && alter.new_schema.is_some() => return Ok(done(tag)),
-        AlterAction::Rename { to } => refuse_relation_name(&to).map(|()| Change::Rename { name, to })?,
+        AlterAction::Rename { to } => {
+            refuse_relation_name(&to)?;
+            if let Some(changes) = replacement_of_forgotten_view(session, &name, &to) {
+                return change_together(session, changes).await.map(|()| done(tag));
+            }
+            Change::Rename { name, to }
+        }
         AlterAction::SetOptions(options) if found.is_scheduled() => {
             return Box::pin(set_options(session, &found, &options)).await.map(|()| done(tag));
         }

@@ -20,7 +20,7 @@ use daybook_command::{
     AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DropDefinition, Stage,
 };
 use daybook_query::{CreateView, QueryContext, SqlError, StoredQuery, result_columns};
-use daybook_sql_catalog::{CatalogItem, REFRESH_OPTION, SqlCatalog, stored_text};
+use daybook_sql_catalog::{REFRESH_OPTION, SqlCatalog, stored_text};
 use daybook_statement::{Drop, DropKind, Kind, QueryStatement};
 use daybook_table::{CreateTable, Inferred, Relation, TableDefinition, with_schema_ids};
 use daybook_text::{is_temporary, sqlstate};
@@ -28,6 +28,7 @@ use daybook_types::Lsn;
 use daybook_value::type_of_field;
 use daybook_view::table_option_change;
 
+use super::dbt::creates_forgotten_view;
 use super::owner::default_grants_of;
 use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
@@ -163,7 +164,7 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     // The statement is stored with the zone, so that it has the same meaning in every session and on every member.
     let mut zoned = in_time_zone(&session.settings, view)?;
     // In these two cases, the client expects a new view, but the existing one is replaced to keep its readers.
-    if keeps_sinks_of_dropped(session, view) || is_forgotten_by_dbt(session, view) {
+    if keeps_sinks_of_dropped(session, view) || creates_forgotten_view(session, view) {
         zoned.or_replace = true;
         authorize_statement(&session.privileges, &session.definitions(), &Kind::CreateView(zoned.clone()))?;
         remove_indexes_and_grants(session, &view.name).await?;
@@ -248,19 +249,6 @@ fn keeps_sinks_of_dropped(session: &mut SessionState, view: &CreateView) -> bool
         format!("materialized view \"{}\" is replaced instead of dropped, so that its sinks continue", view.name);
     session.at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, notice));
     true
-}
-
-/// Whether dbt creates a materialized view that it believes to be dropped.
-///
-/// dbt replaces an input by exchanging names, and drops the old input with `CASCADE`. In PostgreSQL, that drops its readers,
-/// but here they have moved to the new input. dbt then sends `IF NOT EXISTS`, which would silently keep the old query.
-fn is_forgotten_by_dbt(session: &SessionState, view: &CreateView) -> bool {
-    let is_dbt = session.settings.get("application_name").is_ok_and(|name| name == "dbt");
-    let is_same_kind = |old: &Arc<CatalogItem>| view.materialized && old.kind == DefinitionKind::MaterializedView;
-    is_dbt
-        && view.if_not_exists
-        && session.transaction.state != TransactionState::Idle
-        && session.definitions().get(&view.name).is_some_and(is_same_kind)
 }
 
 /// Leaves a view with the indexes and grants that a new one would have. It keeps its row policies and its dependents.
