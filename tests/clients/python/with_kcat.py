@@ -207,7 +207,8 @@ def idempotent(kcat):
 
 def _stream(kcat, *settings):
     topic = kcat.topic()
-    lines = [b"%d" % i for i in range(4_000)]
+    # With idempotence, librdkafka sends these 50 batches one at a time. All must fit into the time that one run of kcat has.
+    lines = [b"%d" % i for i in range(1_000)]
     flags = [flag for setting in settings for flag in ("-X", setting)]
     kcat.produce(topic, lines, "-X", "batch.num.messages=20", "-X", "max.in.flight=5", *flags)
     got = kcat.run("-C", "-t", topic, "-e", "-q", "-f", "%o %s\n").splitlines()
