@@ -219,7 +219,8 @@ class Member(client.Member, AsyncConsumerRebalanceListener):
 
     def run(self):
         try:
-            while not self.stop.is_set():
+            # The library refuses to commit during a rebalance, so the member completes that before it leaves.
+            while not self.stop.is_set() or self.consumer._coordinator.rebalance_in_progress():
                 # In 3.0, a poll that times out during a join can leave the member permanently without partitions, also
                 # with Apache Kafka. The timeout is therefore longer than a join.
                 for place, batch in self.consumer.poll(timeout_ms=500).items():
