@@ -60,8 +60,11 @@ fn the_first_record_late_enough_is_found() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
+    /// Searches have no negative times: Kafka's protocol uses those for special requests, and a header has -1 for "no timestamp".
     #[test]
-    fn look_ups_agree_with_reading_everything(of in any_records(), compression in any_compression(), at: i64, from in 0..12_i64) {
+    fn look_ups_agree_with_reading_everything(
+        of in any_records(), compression in any_compression(), at in 0..=i64::MAX, from in 0..12_i64,
+    ) {
         let batch = build(compression, &of);
         let at = TimestampMs(at);
         let first = of.iter().find(|r| r.timestamp >= at && r.offset.0 >= from).map(|r| (r.offset, r.timestamp));
