@@ -2,7 +2,9 @@
 
 import type { paths } from "./openapi";
 
-type Content<Message> = Message extends { content: infer ByMediaType } ? ByMediaType[keyof ByMediaType] : never;
+type Content<Message> = Message extends { content: infer ByMediaType }
+  ? ByMediaType[Exclude<keyof ByMediaType, "text/event-stream">]
+  : never;
 type Answer<Operation> = Operation extends { responses: infer ByStatus }
   ? Exclude<Content<ByStatus[keyof ByStatus & (200 | 201)]>, string>
   : never;
