@@ -39,7 +39,12 @@ pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: 
     if let Some(plan) = removals.find(|plan| plan.voters.len() == voters.len()) {
         return Some(plan);
     }
-    let added = voters_of(voters.len() + candidates(members).count()).saturating_sub(voters.len());
+
+    // A member still counts as in sync for a moment after its disk was replaced. If it and its successor were both counted,
+    // four machines would get five voters, and no learner would be left to take the vote of the old member.
+    let staying =
+        members.iter().filter(|member| member.role == Role::Voter && successors(members, member).count() == 0);
+    let added = voters_of(staying.count() + candidates(members).count()).saturating_sub(voters.len());
     for _ in 0..added {
         voters.extend(best_candidate(members, racks, &voters));
     }
@@ -48,8 +53,12 @@ pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: 
 
 /// Whether a newer member answers at the address of `member`, which shows that its directory is gone.
 pub(crate) fn is_superseded(members: &[MemberStatus], member: &MemberStatus) -> bool {
-    let is_newer = |other: &MemberStatus| other.address == member.address && other.id.node > member.id.node;
-    !member.in_sync && members.iter().any(|other| other.in_sync && is_newer(other))
+    !member.in_sync && successors(members, member).any(|successor| successor.in_sync)
+}
+
+/// The members that have joined later at the address of `member`, as a machine does after it has got a new disk.
+fn successors<'a>(members: &'a [MemberStatus], member: &'a MemberStatus) -> impl Iterator<Item = &'a MemberStatus> {
+    members.iter().filter(|other| other.address == member.address && other.id.node > member.id.node)
 }
 
 /// Keeps the voters, and the learners that may get a vote. The plans of this module expect no other members.
@@ -109,8 +118,10 @@ fn voters_in_rack(racks: &Racks, voters: &BTreeSet<MemberId>, member: MemberId) 
     voters.iter().filter(|voter| racks.get(&member).is_none_or(|rack| racks.get(voter) == Some(rack))).count()
 }
 
+/// The learners that can get a vote.
 fn candidates(members: &[MemberStatus]) -> impl Iterator<Item = MemberId> {
-    members.iter().filter(|member| member.role == Role::Learner && member.in_sync).map(|member| member.id)
+    let learners = members.iter().filter(|member| member.role == Role::Learner && member.in_sync);
+    learners.filter(|learner| successors(members, learner).count() == 0).map(|learner| learner.id)
 }
 
 #[cfg(test)]

@@ -53,6 +53,16 @@ fn a_new_member_at_the_same_address_replaces_the_old_one_without_waiting() {
 }
 
 #[test]
+fn a_member_and_its_successor_do_not_both_count_for_more_voters() {
+    // The last member has the address of the second, which the leader still takes for in sync.
+    for (letters, expected) in [("VVVLL", None), ("VLVVL", None), ("VLL", None), ("VLLL", plan(&[1, 3, 4], None))] {
+        let mut members = members(letters);
+        members[letters.len() - 1].address = members[1].address.clone();
+        assert_eq!(automatic(&members, &Racks::new(), REPLACE_AFTER), expected, "{letters}");
+    }
+}
+
+#[test]
 fn a_removal_must_leave_a_working_majority() {
     assert_eq!(removal(&members("VVv"), &Racks::new(), id(3)), plan(&[1, 2], Some(3)));
     assert_eq!(removal(&members("VVv"), &Racks::new(), id(2)), None);
