@@ -75,9 +75,23 @@ def process_tree(pid):
 
 
 def send_signal(pids, number):
+    """After SIGSTOP, waits until the processes have stopped. On a busy machine, their threads can still do work after the signal."""
+    pids = list(pids)
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
+    if number == signal.SIGSTOP:
+        wait_until(f"the processes {pids} stop", lambda: all(map(has_stopped, pids)), pause_seconds=0.005)
+
+
+def has_stopped(pid):
+    """Whether each thread of the process is stopped or has ended."""
+    try:
+        states = [path.read_text().rpartition(") ")[2][0] for path in pathlib.Path(f"/proc/{pid}/task").glob("*/stat")]
+    except (FileNotFoundError, ProcessLookupError):
+        # A thread has just ended.
+        return False
+    return all(state in "TZX" for state in states)
 
 
 def wait_until(what, look, seconds_max=WAIT_SECONDS_MAX, pause_seconds=0.1):

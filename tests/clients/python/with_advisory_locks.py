@@ -119,6 +119,7 @@ def paused_holder(members):
     try:
         commit = members.pool.submit(old.execute, "COMMIT")
         eventually("the lock expires", lambda: takes(new, 1))
+        equal(0, value(new, "SELECT count(*) FROM writers"), "the rows from before the pause")
     finally:
         send_signal(processes, signal.SIGCONT)
 
