@@ -14,7 +14,7 @@ use daybook_command::{MemberStatus, REPLICAS, Role};
 use daybook_handle::{Abilities, Ability, MemberReport, MemberRoles, Presence, ShardHandle, ShardInfo, WorkKind};
 use daybook_types::{Lsn, NodeId, NodeRole, ShardId};
 
-use crate::replicas::is_moving;
+use crate::replicas::{is_moving, replicas};
 use crate::switchover::switching_shards;
 
 const MAIN: ShardId = ShardId(0);
@@ -66,6 +66,9 @@ struct Quorum {
     voters: BTreeMap<NodeId, Voter>,
     /// The members that will vote when the current plan is completed.
     wanted: BTreeSet<NodeId>,
+    /// While a replica moves, the members that are not listed in `voters`, but may get a vote or already have one.
+    /// The value says whether the member is running.
+    possible_voters: BTreeMap<NodeId, bool>,
     /// The listed voters may not be committed yet, so a majority of them proves nothing.
     is_changing: bool,
 }
@@ -99,6 +102,7 @@ impl Safety {
             required: main.applied(),
             voters: voters.map(|node| (node, Voter::recorded(working.contains(&node)))).collect(),
             wanted: BTreeSet::new(),
+            possible_voters: BTreeMap::new(),
             is_changing: main.status().borrow().changing_members || switching_shards(main).contains(&MAIN),
         };
 
@@ -117,11 +121,15 @@ impl Safety {
         Self { shards, staying, sole_views, sole_work, successors }
     }
 
-    /// Adds the answers of one member. `answer` is called for each shard in which that member votes.
+    /// Adds the answers of one member. `answer` is called for each shard in which that member votes. If the member may
+    /// get a vote in a data shard, its answer for shard 0 shows whether it is running.
     pub fn hear(&mut self, node: NodeId, answer: impl Fn(ShardId) -> ReplicaAnswer) {
         for (id, quorum) in &mut self.shards {
             if let Some(voter) = quorum.voters.get_mut(&node) {
                 voter.answer = Some(answer(*id));
+            }
+            if let Some(is_running) = quorum.possible_voters.get_mut(&node) {
+                *is_running &= matches!(answer(MAIN), ReplicaAnswer::Running { .. });
             }
         }
     }
@@ -138,14 +146,14 @@ impl Safety {
     }
 
     /// Answers whether every shard keeps a majority, with all its data, if `node` stops or loses its disk. The result
-    /// is empty if so, and if all its views and work can continue elsewhere. A shard in which `node` has no vote is not
-    /// affected, even if it is already down.
+    /// is empty if so, and if all its views and work can continue elsewhere. A shard in which `node` has no vote, and
+    /// is not to get one, is not affected, even if it is already down.
     pub fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let mut risks = self.risks(node, |id, quorum| {
             if quorum.is_changing && (quorum.voters.contains_key(&node) || quorum.wanted.contains(&node)) {
                 return Some(format!("the voters of shard {id} are changing"));
             }
-            quorum.lacking_majority(id, node, quorum.voters.len())
+            quorum.lacking_majority(id, node, quorum.voters.len()).or_else(|| quorum.risk_of_move(id, node))
         });
 
         if let Some(count) = self.sole_views.get(&node).map(|views| views.replaceable).filter(|count| *count > 0) {
@@ -259,7 +267,10 @@ impl Quorum {
         // shard that has not completed its first plan (`is_formed`) counts as changing too.
         let wanted: BTreeSet<_> = info.wanted.iter().map(|replica| replica.node).collect();
         let is_switching = is_moving(info) && wanted.iter().all(|node| voters.contains_key(node));
-        Self { required, voters, wanted, is_changing: !info.is_formed || is_switching }
+        let unlisted =
+            replicas(info).map(|replica| replica.node).filter(|node| is_moving(info) && !voters.contains_key(node));
+        let possible_voters = unlisted.map(|node| (node, working.contains(&node))).collect();
+        Self { required, voters, wanted, possible_voters, is_changing: !info.is_formed || is_switching }
     }
 
     fn is_in_sync(&self, node: NodeId) -> bool {
@@ -282,6 +293,27 @@ impl Quorum {
         };
         (in_sync < needed)
             .then(|| format!("shard {id} would have {in_sync} of the {needed} voters in sync that it needs ({cause})"))
+    }
+
+    /// Explains why a shard with a moving replica could lose its majority without `node`. `None` if it cannot.
+    ///
+    /// During a move, the listed voters can be outdated at any moment. The shard's leader may still follow an earlier
+    /// plan, and it can give a vote to a member that has just stopped. For example, member 1 has lost its disk while a
+    /// replica moves from 3 to 4. The listed voters 1, 2 and 3 do not need 4, but they can become 1, 2 and 4. So of all
+    /// members that can vote, only one may be missing.
+    fn risk_of_move(&self, id: ShardId, node: NodeId) -> Option<String> {
+        let mut is_usable = self.possible_voters.clone();
+        is_usable.extend(self.voters.keys().map(|voter| (*voter, self.is_in_sync(*voter))));
+        if self.possible_voters.is_empty() || is_usable.remove(&node).is_none() {
+            return None;
+        }
+
+        let cause = match is_usable.iter().find(|(_, is_usable)| !**is_usable) {
+            Some((other, _)) => format!("node {other} is not in sync"),
+            None if self.wanted.len() < REPLICAS => "the shard will have fewer than three voters".to_owned(),
+            None => return None,
+        };
+        Some(format!("a replica of shard {id} is moving, and {cause}"))
     }
 }
 

@@ -59,8 +59,29 @@ fn a_member_can_stop_if_the_other_voters_in_sync_are_a_majority() {
 #[test]
 fn a_replica_counts_only_when_its_vote_is_committed() {
     assert_eq!(can_stop(&cluster(&[1, 2, 3], &[1, 2, 3], &[1, 2, 4])), [1, 2, 3, 4]);
-    assert_eq!(can_stop(&cluster(&[1, 2, 3], &[1, 2], &[1, 2, 4])), [3, 4]);
+    assert_eq!(can_stop(&cluster(&[1, 2, 3], &[1, 2], &[1, 2, 4])), [3]);
     assert_eq!(can_stop(&cluster(&[1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 4])), [0; 0]);
+}
+
+#[test]
+fn during_a_move_only_one_possible_voter_may_be_missing() {
+    // The replica moves from member 3 to 4, while member 1 is down.
+    assert_eq!(can_stop(&cluster(&[1, 2, 3], &[2, 3], &[1, 2, 4])), [1]);
+
+    // Member 4 has just stopped, so the leader can still give it a vote.
+    let mut safety = cluster(&[1, 2, 3], &[1, 2, 3], &[1, 2, 4]);
+    safety.hear(NodeId(4), |_| ReplicaAnswer::Absent("unreachable".to_owned()));
+    assert_eq!(can_stop(&safety), [4]);
+
+    // The leader needs both replicas while it moves the only one.
+    assert_eq!(can_stop(&cluster(&[1], &[1], &[4])), [2, 3]);
+
+    // A copy can take hours, and must not prevent restarts.
+    let mut safety = cluster(&[1, 2, 3], &[1, 2, 3], &[1, 2, 4]);
+    let copying =
+        |shard| if shard == MAIN { running(REQUIRED, None) } else { ReplicaAnswer::Absent("no data".to_owned()) };
+    safety.hear(NodeId(4), copying);
+    assert_eq!(can_stop(&safety), [1, 2, 3, 4]);
 }
 
 #[test]
