@@ -3,7 +3,8 @@
 //! the voters are in different racks. The functions do no I/O: the leader passes its view of the members, and carries
 //! out the result.
 //!
-//! Invariants: only a learner that has caught up becomes a voter, and the number of voters never shrinks by itself.
+//! Invariants: only a learner that has caught up becomes a voter, and the number of machines that vote never shrinks by
+//! itself.
 //!
 //! Shard 0 is the main Raft group, which every member of the cluster has. A member is `in_sync` if it answers, and has
 //! all that was applied two election timeouts ago. `voters_of(n)` is how many of `n` members should vote: the largest
@@ -27,21 +28,26 @@ pub(crate) struct Plan {
     pub remove: Option<MemberId>,
 }
 
-/// The change that the leader makes by itself, if any. It replaces a lost member if the number of voters stays the
-/// same. Otherwise it adds voters until there are as many as the members allow.
+/// The change that the leader makes by itself, if any. It removes a lost member if a learner can take its vote, or if
+/// its machine already votes as a new member. Otherwise it adds voters until there are as many as the members allow.
 pub(crate) fn automatic(members: &[MemberStatus], racks: &Racks, replace_after: Duration) -> Option<Plan> {
     let is_lost = |member: &&MemberStatus| {
         let is_silent = member.role == Role::Voter && member.silent_for.is_some_and(|time| time >= replace_after);
         is_superseded(members, member) || (!member.in_sync && is_silent)
     };
     let mut voters = voters(members);
-    let mut removals = members.iter().filter(is_lost).filter_map(|lost| removal(members, racks, lost.id));
-    if let Some(plan) = removals.find(|plan| plan.voters.len() == voters.len()) {
-        return Some(plan);
+    for lost in members.iter().filter(is_lost) {
+        // A successor can have got another vote, for example that of a member which the operator has removed.
+        let successor_votes = successors(members, lost).any(|successor| successor.role == Role::Voter);
+        if let Some(plan) = removal(members, racks, lost.id)
+            && (plan.voters.len() == voters.len() || successor_votes)
+        {
+            return Some(plan);
+        }
     }
 
     // A member still counts as in sync for a moment after its disk was replaced. If it and its successor were both counted,
-    // four machines would get five voters, and no learner would be left to take the vote of the old member.
+    // two machines would get three voters, and would then both be needed for a majority.
     let staying =
         members.iter().filter(|member| member.role == Role::Voter && successors(members, member).count() == 0);
     let added = voters_of(staying.count() + candidates(members).count()).saturating_sub(voters.len());

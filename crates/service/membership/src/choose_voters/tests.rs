@@ -63,6 +63,17 @@ fn a_member_and_its_successor_do_not_both_count_for_more_voters() {
 }
 
 #[test]
+fn a_member_whose_successor_has_got_another_vote_is_removed() {
+    // The last member has the address of the second.
+    for (letters, expected) in [("VvVVV", plan(&[1, 3, 4, 5], Some(2))), ("VvV", plan(&[1, 3], Some(2))), ("Vvv", None)]
+    {
+        let mut members = members(letters);
+        members[letters.len() - 1].address = members[1].address.clone();
+        assert_eq!(automatic(&members, &Racks::new(), REPLACE_AFTER), expected, "{letters}");
+    }
+}
+
+#[test]
 fn a_removal_must_leave_a_working_majority() {
     assert_eq!(removal(&members("VVv"), &Racks::new(), id(3)), plan(&[1, 2], Some(3)));
     assert_eq!(removal(&members("VVv"), &Racks::new(), id(2)), None);
