@@ -76,6 +76,8 @@ struct Upserts {
     writes_all: bool,
     /// Until the first round: the LSNs from which earlier connections can have left rows in the target.
     sent_earlier: Option<[Lsn; 2]>,
+    /// Whether a step was sent that must be committed before the next one; see [`Self::needs_commit`].
+    must_commit: bool,
     /// The rows of the input whose keys did not fit, and when they were counted.
     omitted_rows: Option<(u64, Instant)>,
     /// The table whose target is checked next.
@@ -187,6 +189,7 @@ impl Upserts {
             shard: connection.log.shard.clone(),
             order: write_order(&*connection.target, tables.len()),
             sent_earlier: Some([progress.sent_before.unwrap_or(progress.sent), progress.sent]),
+            must_commit: false,
             losses: BTreeMap::new(),
             saved_cursors: BTreeMap::new(),
             next_checked: 0,
@@ -216,6 +219,9 @@ impl Upserts {
             self.writer.commit().await?;
         }
         let has_changes = self.send_changes(changes).await?;
+        if std::mem::take(&mut self.must_commit) {
+            self.writer.commit().await?;
+        }
         if is_first {
             self.note_returned_tables();
             self.store_next_bases().await?;

@@ -389,3 +389,24 @@ async fn keys_that_change_their_scale_are_all_deleted_before_any_is_written() {
     node.store.lock().batches_left = None;
     assert_eq!(node.delivered().await.len(), 60);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_without_loads_continues_if_it_is_interrupted_after_a_large_step() {
+    // With this limit, every step of the view counts as one that skips LSNs.
+    let mut node = Node::start().await.crash(0).await;
+    node.sql("CREATE MATERIALIZED VIEW m AS SELECT count(*) AS n FROM e").await;
+    node.create_sink("m", ", load = 'false', changes = 'all'").await;
+    node.delivered().await;
+
+    node.sql("ALTER SINK s PAUSE").await;
+    for id in 1..=3 {
+        node.sql(&format!("INSERT INTO e VALUES ({id}, 'a')")).await;
+        node.wait_for_views().await;
+    }
+
+    node.store.lock().crash = Some(Crash::BeforeCommit);
+    node.sql("ALTER SINK s RESUME").await;
+    until(|| node.store.lock().is_down).await;
+    node.store.lock().is_down = false;
+    assert_eq!(node.delivered().await, ["3"]);
+}

@@ -148,25 +148,26 @@ impl Upserts {
             self.handle_gap(table, cause)?;
         }
 
-        // Raise `progress.sent` to the last step now. The first write then announces all steps with one entry of the
-        // log, instead of one entry for each step.
-        if !steps.iter().all(|(_, step)| step.is_empty()) {
-            steps.iter().for_each(|(_, step)| self.writer.progress.note_sent(step.lsn));
-        }
-
         let has_read = steps.iter().any(|(_, step)| step.has_steps || !step.keys.is_empty());
-        let mut steps = steps.into_iter().peekable();
+        self.note_next_steps(&steps);
+
+        let mut steps = steps.into_iter();
         while let Some((table, step)) = steps.next() {
             let reached = step.lsn;
+            self.must_commit |= self.needs_commit(&step);
             self.send_step(table, step).await?;
             self.tables[table].sent_up_to = Some(reached);
 
             // A long round commits in parts, but only where all tables have been sent up to the same LSN.
-            let ends_lsn = steps.peek().is_some_and(|(_, next)| next.lsn > reached);
+            let ends_lsn = steps.as_slice().first().is_some_and(|(_, next)| next.lsn > reached);
+            let is_due = self.must_commit || self.writer.is_full();
             let is_common = || !self.tables.iter().any(|table| table.view.combines_steps_at(reached));
-            if ends_lsn && reached > self.writer.position.lsn && self.writer.is_full() && is_common() {
+            if ends_lsn && reached > self.writer.position.lsn && is_due && is_common() {
                 self.writer.position.lsn = reached;
                 self.writer.commit().await?;
+                if std::mem::take(&mut self.must_commit) {
+                    self.note_next_steps(steps.as_slice());
+                }
             }
         }
 
@@ -174,6 +175,24 @@ impl Upserts {
         self.tables.iter_mut().for_each(|table| table.later_keys = LaterKeys::default());
         self.writer.position.lsn = lsn;
         Ok(has_read)
+    }
+
+    /// Whether `step` must be committed before the sink announces a later LSN.
+    ///
+    /// The progress names only the last two announced LSNs. Suppose that a step has skipped from LSN 51 to 55, and the
+    /// connection ends after it has announced 55 and 70. The next one must assume that the target has rows of LSN 53,
+    /// which that step cannot correct. Other sinks then load their target, but one that `skips_load` would fail.
+    fn needs_commit(&self, step: &ChangedKeys) -> bool {
+        self.writer.connection.skips_load && step.skips_lsns()
+    }
+
+    /// Raises `progress.sent` to the last of `steps`, or to the first that needs a commit. The first write then announces
+    /// all these steps with one entry of the log, instead of one entry for each step.
+    fn note_next_steps(&mut self, steps: &[(usize, ChangedKeys)]) {
+        let Some(next) = steps.split_inclusive(|(_, step)| self.needs_commit(step)).next() else { return };
+        if !next.iter().all(|(_, step)| step.is_empty()) {
+            next.iter().for_each(|(_, step)| self.writer.progress.note_sent(step.lsn));
+        }
     }
 
     /// The keys of `table` that have changed after `after`, up to `lsn`. Fails with a gap if sending these would not

@@ -576,6 +576,11 @@ impl ChangedKeys {
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.unread.as_slice().iter().all(|piece| piece.is_empty)
     }
+
+    /// Whether the relation has skipped LSNs in one of these steps. Call it before [`KeyedView::read_keys`].
+    pub fn skips_lsns(&self) -> bool {
+        self.unread.as_slice().iter().any(|piece| piece.skips_lsns)
+    }
 }
 
 impl LaterKeys {
