@@ -6,7 +6,10 @@
 //! The *main shard* is the replicated log that all members of the cluster have. `Cluster::seen_from` gives the brokers
 //! with the addresses that suit the listener at which this client has arrived.
 
+use std::time::Duration;
+
 use daybook_auth::{Operation, Resource};
+use tokio::time::{Instant, sleep};
 
 use crate::broker::{Broker, Caller, Endpoint};
 use crate::brokers_and_leaders::Cluster;
@@ -21,6 +24,8 @@ const OF_TRANSACTION: i8 = 1;
 const OF_SHARE_PARTITION: i8 = 2;
 /// From this version on several keys are asked at once (KIP-699).
 const BATCHED_FROM: i16 = 4;
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -28,11 +33,13 @@ pub(super) async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let FindCoordinatorRequest { key, key_type, coordinator_keys, .. } = request;
+    let cluster = after_election(broker, caller).await;
     if caller.version >= BATCHED_FROM {
-        let coordinators = coordinator_keys.into_iter().map(|key| coordinator(broker, caller, key_type, key)).collect();
+        let coordinators =
+            coordinator_keys.into_iter().map(|key| coordinator(&cluster, caller, key_type, key)).collect();
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = coordinator(broker, caller, key_type, key);
+    let found = coordinator(&cluster, caller, key_type, key);
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)
         .with_error_message(found.error_message)
@@ -41,8 +48,27 @@ pub(super) async fn handle(
         .with_port(found.port)
 }
 
-fn coordinator(broker: &Broker, caller: &Caller, key_type: i8, key: StrBytes) -> Coordinator {
-    let cluster = Cluster::seen_from(broker, &caller.arrival);
+/// Returns the cluster as soon as it has a leader, or after [`LEADER_WAIT_MAX`].
+///
+/// When librdkafka sends offsets to a transaction, it asks for the coordinator three times in quick succession. If all
+/// three fail, it waits until one of its connections opens or closes, and ignores its timeout. A planned change of the
+/// leader closes no connection, so the application would hang. With this wait, the three attempts outlast an election.
+async fn after_election(broker: &Broker, caller: &Caller) -> Cluster {
+    let deadline = Instant::now() + LEADER_WAIT_MAX;
+    loop {
+        let cluster = Cluster::seen_from(broker, &caller.arrival);
+        // A standby that has lost its primary region expects no leader, and this connection can have fetches waiting.
+        if cluster.has_leader()
+            || broker.shards.of_whole_request().serves_without_leader()
+            || Instant::now() >= deadline
+        {
+            return cluster;
+        }
+        sleep(LEADER_CHECK_INTERVAL).await;
+    }
+}
+
+fn coordinator(cluster: &Cluster, caller: &Caller, key_type: i8, key: StrBytes) -> Coordinator {
     let allowed = match key_type {
         OF_GROUP => caller.authorize(Operation::Describe, Resource::group(&key)),
         OF_TRANSACTION => caller.authorize(Operation::Describe, Resource::transactional_id(&key)),
@@ -53,7 +79,7 @@ fn coordinator(broker: &Broker, caller: &Caller, key_type: i8, key: StrBytes) ->
         false => Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the cluster has no leader; try again")),
     });
     let (code, message) = code_and_text(&checked);
-    let Endpoint { node: id, host, port, .. } = if checked.is_ok() { cluster.leader } else { Endpoint::none() };
+    let Endpoint { node: id, host, port, .. } = if checked.is_ok() { cluster.leader.clone() } else { Endpoint::none() };
     Coordinator::default()
         .with_key(key)
         .with_error_code(code)
