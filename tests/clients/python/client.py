@@ -105,6 +105,9 @@ class Client:
         ends = reader.ends(partitions)
         got = reader.poll(sum(end for _, end in ends.values()) - sum(begin for begin, _ in ends.values()))
         reader.close()
+
+        places = [(record.partition, record.offset) for record in got]
+        that(len(set(places)) == len(places), f"records were read twice: the ends are {ends}, and the reader got {places}")
         return sorted(got, key=lambda record: (record.partition, record.offset))
 
     def keep(self, closeable):

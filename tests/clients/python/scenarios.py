@@ -252,6 +252,20 @@ def key_partition(client):
     equal({b"v" + key for key in partitions}, set(values(got)), "values")
 
 
+def send_until_read(client, record, reader):
+    """Returns the first record that `reader` gets. A reader that starts at the latest offset misses all records that
+    arrive before it has asked for that offset, which takes longer while a leader changes."""
+    got = []
+
+    def arrives():
+        client.send([record])
+        got.extend(reader.fetch(1, 1))
+        return bool(got)
+
+    eventually("a record after the latest offset", arrives)
+    return got
+
+
 @scenario
 def positions(client):
     topic = client.topic(2)
@@ -272,8 +286,7 @@ def positions(client):
     late = client.reader(reset="latest", group=client.name())
     late.assign([one], at={})
     late.nothing()
-    client.send([Record(topic, b"newer", partition=1)])
-    equal([b"newer"], values(late.poll(1)), "from the latest, only what came after")
+    equal([b"newer"], values(send_until_read(client, Record(topic, b"newer", partition=1), late)), "from the latest, only what came after")
     late.close()
 
 
@@ -288,8 +301,7 @@ def out_of_range(client):
     latest = client.reader(reset="latest")
     latest.assign([(topic, 0)], at={(topic, 0): 1000})
     latest.nothing(0.7)
-    client.send([Record(topic, b"new", partition=0)])
-    equal([b"new"], values(latest.poll(1)), "reset to the latest")
+    equal([b"new"], values(send_until_read(client, Record(topic, b"new", partition=0), latest)), "reset to the latest")
     latest.close()
 
 
