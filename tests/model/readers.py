@@ -108,7 +108,7 @@ def as_of(world):
             try:
                 actual = world.in_daybook(f"{world.schema.query(relation)} AS OF LSN {lsn}")
             except psycopg.errors.InvalidParameterValue as error:
-                if lsn >= oldest_lsn(world, relation) and not is_in_combined_step(lsn, error):
+                if lsn >= oldest_lsn(world, relation) and not is_in_combined_step(world, lsn, error):
                     raise
                 continue
             expect_rows(f"the past of {relation}", actual, expected)
@@ -235,9 +235,13 @@ def remember(world, relation):
         del snapshots[:-SNAPSHOTS_MAX]
 
 
-def is_in_combined_step(lsn, error):
-    step = re.search(r"skipped from LSN (\d+) to (\d+) in one step", str(error))
-    return step and int(step[1]) < lsn < int(step[2])
+def is_in_combined_step(world, lsn, error):
+    """The error of a view names that step. A table reads its topic instead, which can be compacted, so only the log names it."""
+    steps = re.findall(r"skipped from LSN (\d+) to (\d+) in one step", str(error))
+    if "was compacted" in str(error):
+        for member in world.node.members:
+            steps += re.findall(r"view skips to the latest position .* from=(\d+) to=(\d+)", member.log.read_text(errors="replace"))
+    return any(int(before) < lsn < int(after) for before, after in steps)
 
 
 def oldest_lsn(world, relation):
