@@ -81,7 +81,8 @@ impl<M: ApplyTarget> Consensus<M> {
         let mut machine = Machine::new(target, meta, log.clone()).map_err(StartError::Storage)?;
         let checkpoint = machine.applied().map(|id| (term_of(&id), lsn_of(&id)));
         let gate = Gate::new(options.gate.clone());
-        gate.note_applied(checkpoint);
+        // A member with a log but no checkpoint is not empty, because it is about to apply that log again.
+        gate.note_applied(checkpoint.or(wal.last().map(|_| Default::default())));
         machine.gate = gate.clone();
 
         let last = wal.last().max(checkpoint);

@@ -36,18 +36,27 @@ fn random_switchovers_with_faults_lose_nothing() {
 #[test]
 fn random_promotions_keep_a_prefix_of_the_log() {
     let coverage = ["acknowledged records are lost", "shard 0 is cut back", "the standbys have different prefixes"];
-    run_seeds(SEEDS, &coverage, async || {
-        let (mut cluster, mut workload) = start(1 << 20).await;
-        for _ in 0..2 {
-            if chance(30) {
-                switch_over(&cluster, &workload).await;
-            }
-            fail_link(&cluster, &workload).await;
-            (cluster, workload) = promote(&cluster, &workload).await;
-            expect_primary_voters(&cluster).await;
+    run_seeds(SEEDS, &coverage, promotions_run);
+}
+
+/// In this run, a standby restarts before the first checkpoint of a data shard, and a promotion follows.
+#[test]
+fn a_standby_waits_for_a_replica_that_has_no_checkpoint_yet() {
+    let report = simulate(16_403, promotions_run());
+    assert!(report.violation.is_none(), "{report}");
+}
+
+async fn promotions_run() {
+    let (mut cluster, mut workload) = start(1 << 20).await;
+    for _ in 0..2 {
+        if chance(30) {
+            switch_over(&cluster, &workload).await;
         }
-        cluster.finish(&workload).await;
-    });
+        fail_link(&cluster, &workload).await;
+        (cluster, workload) = promote(&cluster, &workload).await;
+        expect_primary_voters(&cluster).await;
+    }
+    cluster.finish(&workload).await;
 }
 
 /// A deliberate bug: shard 0 of the standbys does not wait for their replicas.
