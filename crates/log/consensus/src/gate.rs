@@ -65,6 +65,11 @@ impl Gate {
         }
     }
 
+    /// Whether apply is waiting for another shard, and not only for a moment.
+    pub fn is_blocked(&self) -> bool {
+        *self.is_blocked.borrow()
+    }
+
     pub fn stop(&self) {
         self.is_stopping.send_replace(true);
     }
@@ -73,11 +78,10 @@ impl Gate {
 impl<M: ApplyTarget> Consensus<M> {
     /// Whether further entries must be refused until the gate opens.
     pub(crate) fn is_full_behind_gate(&self) -> bool {
-        let is_blocked = *self.gate.is_blocked.borrow();
         let is_far_ahead = |(_, last): (Term, Lsn)| {
             last.0.saturating_sub(self.applied().0) >= BLOCKED_ENTRIES_MAX || (self.is_log_full)(self.applied())
         };
-        is_blocked && self.wal.last().is_some_and(is_far_ahead)
+        self.gate.is_blocked() && self.wal.last().is_some_and(is_far_ahead)
     }
 
     /// Resolves when apply is waiting for another shard, and not only for a moment.

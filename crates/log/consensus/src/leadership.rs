@@ -5,8 +5,8 @@
 //!
 //! - It *hands over* if it still works, but another voter would be better: its disk is slow, it is unfit to lead, or it
 //!   is stopping. Proposals pause until the entries in flight are applied, and the successor is then elected at once.
-//! - It *resigns* if no majority answers or an fsync hangs. The term ends immediately, and the others hold an election.
-//!   openraft alone would let such a leader continue later.
+//! - It *resigns* if no majority answers, an fsync hangs, or the `gate` of a standby stops its apply. The term ends
+//!   immediately, and the others hold an election. openraft alone would let such a leader continue later.
 //!
 //! These are methods of `Consensus` (`engine.rs`), which wraps openraft for one shard on this member. `metrics` reads
 //! openraft's latest state, `until` waits for a condition on the status, and `settle` waits until openraft has handled
@@ -193,6 +193,12 @@ impl<M: ApplyTarget> Consensus<M> {
         let silence = self.metrics(|metrics| metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()));
         if silence.unwrap_or_else(|| tenure.began.elapsed()) >= options.lease() {
             return self.resign(tenure.term, "a majority of the voters does not answer");
+        }
+        // A member that is losing its vote can win an election, and is then a standby whose gate waits for another
+        // shard. That shard may need a working leader here to elect its own. The delay lets the voters receive this
+        // member's log first, so that one of them can win.
+        if self.gate.is_blocked() && tenure.began.elapsed() >= options.lease() {
+            return self.resign(tenure.term, "this member is a standby that waits for another shard");
         }
         if self.wal.has_room() {
             tenure.room_at = Instant::now();
