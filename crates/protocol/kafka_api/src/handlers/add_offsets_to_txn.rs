@@ -3,9 +3,14 @@
 //! A transactional producer can commit the offsets of a consumer group as part of its transaction. With this request it
 //! first adds the group to the transaction. The offsets follow in TxnOffsetCommit.
 //!
-//! `transactional::apply` proposes the step to the replicated log, and waits for the decision. `seen` is the log
-//! position of this connection's previous transactional answer. The log refuses the command if the producer has ended a
-//! transaction since then, because the request may then be a delayed copy.
+//! `transactional::apply_on_any_member` proposes the step to the replicated log, and waits for the decision. `seen` is
+//! the log position of this connection's previous transactional answer. The log refuses the command if the producer has
+//! ended a transaction since then, because the request may then be a delayed copy.
+//!
+//! A follower forwards this request, although it answers the other requests of a transaction with NOT_COORDINATOR.
+//! librdkafka sees a standby or a failed voter at the address of a follower (`keep_lost_coordinators`), and can still
+//! have that address when the member becomes the leader. If another request is refused, it looks the address up again.
+//! If this one is refused, it keeps the address as long as the coordinator's id is the same, and would never continue.
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::AddToTransaction;
@@ -33,7 +38,8 @@ pub(super) async fn handle(
     } else {
         let groups = vec![GroupId::new(&request.group_id.0)];
         let command = AddToTransaction { producer, partitions: Vec::new(), groups, seen: Some(caller.delayed.seen()) };
-        transactional::apply(broker.shards.of_transaction(&command.producer.transactional_id), caller, command).await
+        let shard = broker.shards.of_transaction(&command.producer.transactional_id);
+        transactional::apply_on_any_member(shard, caller, command).await
     };
     let error = result.err().map(transactional::fenced_since(FENCED_FROM, caller.version));
     AddOffsetsToTxnResponse::default().with_error_code(error_code::code(error))

@@ -35,7 +35,17 @@ pub(super) async fn apply<T>(
     caller: &Caller,
     command: impl Proposable<Answer = Result<T, TransactionRefusal>>,
 ) -> Result<T, ErrorCode> {
-    let answer = leading(shard).propose(command).await.map_err(|error| match error {
+    apply_on_any_member(&leading(shard), caller, command).await
+}
+
+/// Like [`apply`], but a follower forwards the step to the leader. The command must carry `seen`, by which the log
+/// refuses a copy that arrives after the end of its transaction.
+pub(super) async fn apply_on_any_member<T>(
+    shard: &ShardHandle,
+    caller: &Caller,
+    command: impl Proposable<Answer = Result<T, TransactionRefusal>>,
+) -> Result<T, ErrorCode> {
+    let answer = shard.propose(command).await.map_err(|error| match error {
         // The step may have been applied. A retry receives the same answer as the first attempt.
         ProposeError::Unknown => ErrorCode::CoordinatorNotAvailable,
         error => error_code::of_propose_to_coordinator(&error),
