@@ -284,10 +284,10 @@ class ProductionRun(RegionCampaign):
         others = first.settings.pop("cluster.join")
         first.start()
         first.settings["cluster.join"] = others
-        self.continue_after(loss, first)
 
+        # The application never returns to its bootstrap addresses. If it started now, it could know only this member.
         self.await_ready()
-        self.await_progress()
+        self.continue_after(loss, first)
         self.judge_loss("restore", loss)
 
     @contextlib.contextmanager
