@@ -218,15 +218,19 @@ class Member(client.Member, AsyncConsumerRebalanceListener):
         return {place: OffsetAndMetadata(self.next.pop(place), "") for place in places if place in self.next}
 
     def run(self):
+        coordinator = self.consumer._coordinator
         try:
             # The library refuses to commit during a rebalance, so the member completes that before it leaves.
-            while not self.stop.is_set() or self.consumer._coordinator.rebalance_in_progress():
-                # In 3.0, a poll that times out during a join can leave the member permanently without partitions, also
-                # with Apache Kafka. The timeout is therefore longer than a join.
+            while not self.stop.is_set() or coordinator.rebalance_in_progress():
                 for place, batch in self.consumer.poll(timeout_ms=500).items():
                     for record in batch:
                         self.note(record.partition, record.offset)
                     self.next[place] = batch[-1].offset + 1
+
+                # In 3.0, a poll can time out during a join that new metadata has started. The library then forgets that
+                # join, and never sends a heartbeat again. The cause is in the client alone.
+                if coordinator.rejoining:
+                    coordinator.request_rejoin()
         finally:
             self.consumer.close(autocommit=False)
 
