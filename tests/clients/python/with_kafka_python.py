@@ -151,9 +151,9 @@ class Reader(client.Reader):
             self.seek(place, offset)
 
     def subscribe(self, topic):
-        # `Member` explains this call, and the longer timeout in `fetch`.
-        self.consumer.partitions_for_topic(topic)
+        # `Member` explains the second call. The longer timeout in `fetch` keeps a poll from ending during a join.
         self.consumer.subscribe([topic])
+        self.consumer.partitions_for_topic(topic)
 
     def seek(self, place, offset):
         self.consumer.seek(TopicPartition(*place), offset)
@@ -197,9 +197,10 @@ class Member(client.Member, AsyncConsumerRebalanceListener):
         self.consumer = consumer
         # The next offset to read in each partition. Committed when the partition is revoked or the member leaves.
         self.next = {}
-        # A member that joins before it knows the topic's partitions may assign none of them and never correct that.
-        self.consumer.partitions_for_topic(topic)
         self.consumer.subscribe([topic], listener=self)
+        # A member that joins before it knows the topic's partitions may assign none of them and never correct that. The
+        # member only notes metadata that arrives after the subscription, and would otherwise join again at any later time.
+        self.consumer.partitions_for_topic(topic)
 
     async def on_partitions_assigned(self, assigned):
         self.owned |= {place.partition for place in assigned}
