@@ -48,7 +48,8 @@ JOBS = [
             Row("Disk for a million rows", "replica.pgbench", "Disk after the copy of 1,000,000 accounts", "replica"),
         ]),
     Job("Live views",
-        "Flink runs 14 Nexmark queries as SQL with RocksDB. It takes no checkpoints and discards its results, while Daybook stores them.", [
+        "Flink runs 14 Nexmark queries as SQL with RocksDB. It takes no checkpoints and discards its results, while Daybook stores them. "
+        "Both decode JSON records that are already in the topics.", [
             Row("Nexmark, geometric mean", "views.nexmark", "Geometric mean", "Flink"),
             Row("Nexmark q1, which keeps every row", "views.nexmark", "q1, currency conversion", "Flink"),
             Row("From a write to a subscriber, p99", "tables.freshness", "From the acknowledgement to a subscriber, 10,000 events/s, p99"),
