@@ -1,4 +1,4 @@
-# What .ci/run and .ci/long share: the environment, and the steps that install tools and compile.
+# What .ci/run, .ci/long and .ci/lint share: the environment, and the steps that install tools and compile.
 source .ci/queue.sh
 
 export CARGO_TERM_COLOR=never CARGO_TERM_PROGRESS_WHEN=never
@@ -52,9 +52,11 @@ step_build() { compile build build; }
 step_build_quick_tier() { compile quick-tier test --workspace --no-run; }
 
 step_build_long_tier() {
-    compile long-tier build --workspace --test it --bench '*'
+    compile_long_tier
     cat target/*-tier.json | .ci/cache save
 }
+
+compile_long_tier() { compile long-tier build --workspace --test it --bench '*'; }
 
 # The first argument names the log files, and the others are passed to Cargo. A warning fails the step but not the build,
 # so that the tests still run. The compiler has a low priority, because the tests that run beside it have timeouts.

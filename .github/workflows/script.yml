@@ -44,6 +44,6 @@ jobs:
           path: |
             ${{ env.CI_CACHE_DIR }}
             /usr/local/cargo/registry
-          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/steps.sh', 'tests/clients/**') }}
+          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/steps.sh', '.ci/linters/package-lock.json', '.ci/linters/requirements.txt', 'tests/clients/**') }}
           restore-keys: ci-
       - run: ${{ inputs.command }}

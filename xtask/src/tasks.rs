@@ -21,6 +21,7 @@ pub type Task = (&'static str, &'static str, &'static str);
 
 #[rustfmt::skip]
 pub const TASKS: &[Task] = &[
+    ("lint", ".ci/lint", "run all linters, or the named ones"),
     ("ci", ".ci/run", "run all steps that a change must pass, or the named ones"),
     ("ci-long", ".ci/long", "run the long forms of the suites with new seeds"),
     ("minimal-root", ".ci/minimal-root", "run the tests on a Debian system with only what the README lists"),
@@ -43,6 +44,7 @@ pub const TASKS: &[Task] = &[
     ("suite large", "tests/large/run", "a captured table of 50 million rows with views and a sink, through kills"),
     ("suite leases", "tests/cluster/leases", "sinks and watermarks on serving members, and after a promotion"),
     ("suite librdkafka", "tests/suites/librdkafka", "the published tests of librdkafka"),
+    ("suite lint", "tests/lint/run", "the linters find errors in new Python and TypeScript files"),
     ("suite migrations", "tests/migrations/run", "changes of schemas, under views, policies and replicas"),
     ("suite model", "tests/model/run", "random operations on the whole program, compared with PostgreSQL"),
     ("suite monitoring", "tests/monitoring/run", "the alert rules and the dashboard with a real Prometheus"),
