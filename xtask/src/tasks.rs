@@ -67,6 +67,7 @@ pub const TASKS: &[Task] = &[
     ("suite sqllogictest", "tests/suites/sqllogictest", "the SQL test scripts of other databases"),
     ("suite tenants", "tests/tenants/run", "hostile users, who must not reach or stop other users"),
     ("suite tutorials", "tests/docs/run", "the commands of the README and the tutorials"),
+    ("suite upgrade", "tests/upgrade/run", "the program of release 0.3 runs the model test, and the current one takes over"),
 
     ("bench overview", "bench/overview", "the parts that the first tables of bench/README.md show"),
     ("bench build", "bench/build", "the time of a build from an empty directory"),
