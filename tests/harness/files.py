@@ -9,9 +9,9 @@ import subprocess
 from harness.paths import PROGRAM
 
 
-def files_with(text, directory):
+def files_with(text, directory, program=PROGRAM):
     """The relative paths of the files that contain `text`, also in compressed form."""
-    search = subprocess.run([PROGRAM, "log", "search", text, "--data", directory, "--json"], capture_output=True, text=True, check=False)
+    search = subprocess.run([program, "log", "search", text, "--data", directory, "--json"], capture_output=True, text=True, check=False)
     assert search.stdout, search.stderr
     return [os.path.relpath(match["file"], directory) for match in json.loads(search.stdout)["matches"]]
 

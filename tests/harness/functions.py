@@ -28,9 +28,13 @@ def parse_options(description):
 
 
 def run_and_exit(directory, options):
+    run_tests_and_exit(directory.name, select(find_tests(directory), options))
+
+
+def run_tests_and_exit(suite, tests):
+    """`tests` has a function without arguments for each name."""
     sys.stdout.reconfigure(line_buffering=True)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(f"{directory.name}: terminated"))
-    tests = select(find_tests(directory), options)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(f"{suite}: terminated"))
     failed = [name for name, test in tests.items() if not passes(name, test)]
 
     print(f"{len(tests) - len(failed)} passed, {len(failed)} failed", *failed, sep="\n  ")

@@ -55,6 +55,10 @@ class SeaweedFs(Server):
             sizes |= self.object_sizes(path) if entry["Mode"] & IS_DIRECTORY else {path: entry["FileSize"]}
         return sizes
 
+    def read_object(self, path):
+        """`path` is a key of `object_sizes`."""
+        return urllib.request.urlopen(self.filer_url(path).rstrip("/")).read()
+
     def delete_directory(self, directory):
         urllib.request.urlopen(urllib.request.Request(f"{self.filer_url(directory).rstrip('/')}?recursive=true", method="DELETE"))
 

@@ -43,9 +43,9 @@ SETTINGS = {
 
 
 class Node:
-    def __init__(self, directory, size):
+    def __init__(self, directory, size, program, settings):
         self.directory = directory
-        self.cluster = Cluster(directory, SETTINGS, size)
+        self.cluster = Cluster(directory, settings, size, program)
         self.members = self.cluster.members
         # The member to which the clients connect.
         self.server = self.members[-1]
@@ -149,14 +149,17 @@ class Node:
         self.disconnect()
         self.cluster.stop()
 
-    def restore(self, backup):
-        """Follows the guide: the first member gets the backup, and the others join it with empty directories."""
+    def restore(self, backup, *flags):
+        """Follows the guide: the first member gets the backup, and the others join it with empty directories.
+
+        `backup` is a directory, or the URL of a bucket.
+        """
         self.kill()
         first = self.members[0]
         saved_keys = shutil.copy(first.data / "secrets.key", self.directory)
         for member in self.members:
             shutil.rmtree(member.data)
-        first.run("restore", backup, "--data", first.data)
+        first.run("restore", backup, "--data", first.data, *flags)
         shutil.copy(saved_keys, first.data)
         if len(self.members) > 1:
             for member in self.members:

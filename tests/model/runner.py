@@ -22,6 +22,10 @@ SLOWEST_SHOWN = 5
 
 
 class Runner:
+    """tests/upgrade replaces `world_type`, `generate`, `has_tested_enough` and `replay_command`."""
+
+    world_type = World
+
     def __init__(self, options, directory):
         self.options = options
         self.directory = directory
@@ -35,7 +39,7 @@ class Runner:
         if self.options.replay:
             steps = [Step.parse(line) for line in self.options.replay if line.strip() and not line.startswith("#")]
         else:
-            steps = generate(self.options.seed, lambda: len(self.performed) >= self.options.steps)
+            steps = self.generate()
 
         with self.new_world("run") as world:
             error = self.perform_all(world, steps)
@@ -44,12 +48,15 @@ class Runner:
         self.report(error)
         return False
 
+    def generate(self):
+        return generate(self.options.seed, lambda: len(self.performed) >= self.options.steps)
+
     @contextlib.contextmanager
     def new_world(self, name):
         directory = self.directory / name
         shutil.rmtree(directory, ignore_errors=True)
         avoided = [fault for fault in FAULTS.values() if fault.__name__ not in self.options.enable]
-        with contextlib.closing(World(directory, self.options, avoided)) as world:
+        with contextlib.closing(self.world_type(directory, self.options, avoided)) as world:
             shop.create(world)
             yield world
 
@@ -84,15 +91,19 @@ class Runner:
         self.show_progress()
         for reason, count in self.skipped.most_common():
             print(f"skipped {count}: {reason}")
-        if not self.options.replay:
-            counts = mechanisms.count(world, self.options.steps)
-            if self.options.verbose:
-                print(*(f"{count:8.0f} {name}" for name, count in counts.items()), sep="\n")
-            if missing := [name for name, count in counts.items() if not count]:
-                print(f"model: never reached: {', '.join(missing)}; use more steps")
-                return False
-            self_check.run(world)
+        if not self.options.replay and not self.has_tested_enough(world):
+            return False
         print(f"model: {len(self.performed)} steps passed")
+        return True
+
+    def has_tested_enough(self, world):
+        counts = mechanisms.count(world, self.options.steps)
+        if self.options.verbose:
+            print(*(f"{count:8.0f} {name}" for name, count in counts.items()), sep="\n")
+        if missing := [name for name, count in counts.items() if not count]:
+            print(f"model: never reached: {', '.join(missing)}; use more steps")
+            return False
+        self_check.run(world)
         return True
 
     def report(self, error):
@@ -102,10 +113,12 @@ class Runner:
         shrinker = Shrinker(self.performed, lambda steps: self.fails_with(error, steps), self.options.shrink_seconds)
         steps = shrinker.shrink()
         path = self.save("shrunk.steps", steps)
-        flags = f" --database {self.options.database} --members {self.options.members}"
-        flags += "".join(f" --enable {name}" for name in self.options.enable)
+        flags = "".join(f" --enable {name}" for name in self.options.enable)
         print(f"model: these {len(steps)} steps fail:", *steps, sep="\n  ")
-        print(f"repeat them with: cargo xtask suite model{flags} --replay {path}")
+        print(f"repeat them with: {self.replay_command()}{flags} --replay {path}")
+
+    def replay_command(self):
+        return f"cargo xtask suite model --database {self.options.database} --members {self.options.members}"
 
     def fails_with(self, original, steps):
         with self.new_world("shrinking") as world:

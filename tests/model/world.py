@@ -10,20 +10,24 @@ import health
 import psycopg
 import topics
 from database import Database
+from harness import PROGRAM
 from mechanisms import FREQUENT_METRICS
 from mysql import MySql
-from node import Node
+from node import SETTINGS, Node
 from schema import VIEWS, Schema, Writer
 from steps import Skip, require
 
 
 class World:
-    def __init__(self, directory, options, avoided_faults):
+    # True in tests/upgrade, from the start of the old program until the upgrade is complete. A step must then use only what that release has.
+    is_before_upgrade = False
+
+    def __init__(self, directory, options, avoided_faults, program=PROGRAM, settings=SETTINGS):
         self.directory = directory
         self.avoided_faults = avoided_faults
         self.database = Database(directory / "postgres")
         self.mysql = MySql(directory / "mysql") if options.database == "mysql" else None
-        self.node = Node(directory, options.members)
+        self.node = Node(directory, options.members, program, settings)
         self.schema = Schema()
         self.reached = collections.Counter()
 

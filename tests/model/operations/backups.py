@@ -37,18 +37,26 @@ def restore(world):
     if not world.backup:
         back_up(world)
     world.node.restore(world.directory / "backup")
+    return_to_backup(world)
 
+
+def return_to_backup(world):
+    """Gives the model the state of `world.backup`, which the server has just restored."""
     for table in own_tables(world):
         world.in_model(f"DELETE FROM {table.name}")
         world.in_model(f"INSERT INTO {table.name} TABLE saved_{table.id}")
     world.in_model("DELETE FROM click_events WHERE number > %s", [world.backup.last_click])
     world.is_source_paused = world.backup.is_source_paused
     world.unawaited += world.backup.unawaited
+    continue_after_restore(world)
+
+
+def continue_after_restore(world):
     world.changed.update(world.tables)
     world.snapshots.clear()
 
     # The restored server is another cluster, which cannot update this backup.
-    shutil.rmtree(world.directory / "backup")
+    shutil.rmtree(world.directory / "backup", ignore_errors=True)
     world.backup = None
     wait_until("the sink of Daybook's own tables", lambda: accept_lost_writes(world))
 

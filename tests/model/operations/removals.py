@@ -67,7 +67,7 @@ def erase(world, table, key):
     world.node.start_all()
     world.catch_up()
     for member in world.node.members:
-        wait_until(f"the label in the files of member {member.node}", lambda: files_with(person, member.data))
+        wait_until(f"the label in the files of member {member.node}", lambda: files_with(person, member.data, member.program))
 
     if key % 2:
         world.write(table, [rename % "new"])
@@ -87,7 +87,7 @@ def erase(world, table, key):
     if remaining := offsets(world, topic, record_key(world, table, topic, key)):
         raise Failure(f"erased records of {table.id} remain", f"offsets {remaining} of {topic}")
     for member in world.node.members:
-        if files := files_with(person, member.data) + [member.log] * (person in member.log.read_text()):
+        if files := files_with(person, member.data, member.program) + [member.log] * (person in member.log.read_text()):
             raise Failure(f"erased bytes of {table.id} remain", f"{person} is in {files} of member {member.node}")
 
     # The table keeps the history of its other rows, but its views are built again.
