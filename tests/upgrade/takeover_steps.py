@@ -7,7 +7,6 @@ import hashlib
 import json
 import os
 import re
-import shutil
 import urllib.error
 
 import configuration
@@ -46,14 +45,14 @@ def delay_checkpoints(world):
 
 @takeover_step()
 def deploy_project(world):
-    """The old program dumps all definitions, and adopts them as one project. It would refuse a view whose owner lacks a right."""
+    """The old program dumps its definitions, and adopts them as one project. It would refuse a view whose owner lacks a right."""
     server = world.node.running()
-    require(server not in world.old_log_bytes and not world.stopped_views)
+    require(server not in world.old_log_bytes and not world.stopped_views and not world.project)
     world.catch_up()
     folder = world.directory / "shop"
-    shutil.rmtree(folder, ignore_errors=True)
     server.run(*SIGN_IN, "dump", "--folder", folder)
     fill_in_secrets(world, folder)
+    omit_replaced_views(server, folder)
     server.run(*SIGN_IN, "apply", folder)
 
     world.project = folder
@@ -200,6 +199,13 @@ def fill_in_secrets(world, folder):
         text = path.read_text()
         url = world.database.url("shop" if "CREATE SOURCE" in text else "target")
         path.write_text(re.sub(r"\$\{\w+\}", url, text))
+
+
+def omit_replaced_views(server, folder):
+    """If a view reads a column that was renamed later, its dump has another text. Release 0.3 then builds the view again instead of adopting it."""
+    for change in projects.plan(server, folder, *SIGN_IN):
+        if (change["action"], change["kind"]) == ("replace", "materialized view"):
+            (folder / "views" / f"{change['name']}.sql").unlink()
 
 
 def remember_old_copy(world, read_digests):

@@ -59,7 +59,10 @@ def member_by_member(script):
     yield from mixed_steps(script, leader=0, clients=1)
     yield from replace_member(script, 1)
     yield from mixed_steps(script, leader=2, clients=0)
+    # Random steps change definitions, so only the last member can deploy a project that stays unchanged.
+    yield from script.steps("use_member member=2", "grant_to_owner", "views", "deploy_project")
     yield from replace_member(script, 2)
+    yield from script.steps("expect_empty_plan")
 
     yield from script.steps("upgrade_cluster")
     yield from script.writes()
@@ -69,10 +72,11 @@ def member_by_member(script):
 
 def replace_member(script, member):
     """The member misses some writes, and gets them with the new program."""
-    yield from script.steps(f"use_member member={member}", "grant_to_owner", "views", "deploy_project", f"stop_member member={member}")
+    yield from script.steps(f"use_member member={member}", "grant_to_owner", "views", f"stop_member member={member}")
     yield from script.writes()
     yield from script.steps(f"take_over_member member={member}")
-    yield from script.checks()
+    yield from script.readers()
+    yield from script.steps("expect_kept_state")
 
 
 def mixed_steps(script, leader, clients):
@@ -147,7 +151,7 @@ class Script:
         while len(self.performed) < end:
             step = next(self.episodes)
             if step.name == "replace_view":
-                # The project of `deploy_project` has all views, and two projects cannot declare the same one.
+                # The project of `deploy_project` has the views, and two projects cannot declare the same one.
                 step = Step(step.name, step.arguments | {"by": "statement"})
             if step.name not in omitted:
                 yield step
