@@ -67,7 +67,9 @@ pub use rules_version::{RulesVersion, UnsupportedRules};
 pub use schema::{
     RegisteredSchema, Schema, SchemaId, SchemaKey, SchemaReference, SchemaSource, SchemaType, SchemaVersion,
 };
-pub use schema_history::{ColumnId, SchemaHistory, TableVersion, UpstreamColumn, UpstreamColumns, VersionColumn};
+pub use schema_history::{
+    ColumnId, ListedColumn, SchemaHistory, TableVersion, UpstreamColumn, UpstreamColumns, VersionColumn,
+};
 pub use space::is_space;
 pub use time::TimestampMs;
 pub use timeline::{Branch, OtherHistory, TimelineId, TimelineLsn, Timelines};

@@ -12,7 +12,11 @@
 //! Each record names its version. A reader of column 3 takes the field `cents` from the older records, and `amount` from
 //! the newer ones, so the migration rewrites none of them.
 //!
-//! Invariants: a version never changes. Its columns have different ids. A new column gets an id that no other has had.
+//! Records without a version have the first one. If they were written under several names of a column, that version lists
+//! the column once for each name, beginning with the latest.
+//!
+//! Invariants: a version never changes. Otherwise its columns have different ids. A new column gets an id that no other
+//! has had.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -59,6 +63,14 @@ pub struct UpstreamColumn {
 pub struct VersionColumn {
     pub id: ColumnId,
     pub name: String,
+}
+
+/// How the header of a partial record lists a column. A record of the first version can have its name.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(untagged)]
+pub enum ListedColumn {
+    Id(ColumnId),
+    Name(String),
 }
 
 /// All schema versions of one topic. It is empty if no source has captured a table into that topic.
@@ -130,6 +142,17 @@ impl SchemaHistory {
         version
     }
 
+    /// Lets the records without a version also have these earlier names. The history must have exactly one version,
+    /// which becomes the second.
+    pub fn add_earlier_names(&mut self, earlier: Vec<VersionColumn>) {
+        assert_eq!(self.versions.len(), 1, "no record names a version yet");
+        if !earlier.is_empty() {
+            self.versions.push(self.versions[0].clone());
+            self.versions[0].extend(earlier);
+            self.current = TableVersion(2);
+        }
+    }
+
     /// The result of [`Self::register`], if that would change nothing.
     pub fn registered(&self, upstream: &UpstreamColumns, is_current: bool) -> Option<TableVersion> {
         let mut after = self.clone();
@@ -161,7 +184,22 @@ impl SchemaHistory {
 
     /// The field in which the records of `version` have a column.
     pub fn name_in(&self, version: TableVersion, id: ColumnId) -> Option<&str> {
-        self.columns(version)?.iter().find(|column| column.id == id).map(|column| column.name.as_str())
+        self.names_in(version, id).next()
+    }
+
+    /// Like [`Self::name_in`], with the earlier names that records of the first version can have.
+    pub fn names_in(&self, version: TableVersion, id: ColumnId) -> impl Iterator<Item = &str> {
+        let columns = self.columns(version).unwrap_or_default().iter();
+        columns.filter(move |column| column.id == id).map(|column| column.name.as_str())
+    }
+
+    /// The ids of the columns that a record of `version` lists.
+    pub fn ids_of(&self, version: TableVersion, listed: &[ListedColumn]) -> Vec<ColumnId> {
+        let id_of = |column: &ListedColumn| match column {
+            ListedColumn::Id(id) => Some(*id),
+            ListedColumn::Name(name) => self.id_in(version, name),
+        };
+        listed.iter().filter_map(id_of).collect()
     }
 
     /// The column that the records of `version` have in a field.

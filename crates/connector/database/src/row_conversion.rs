@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_types::{ColumnId, SchemaHistory, TableVersion};
+use daybook_types::{ListedColumn, SchemaHistory, TableVersion};
 use serde_json::value::RawValue;
 
 use crate::json_string;
@@ -34,9 +34,9 @@ impl RowConversion {
         Self { missing_values: missing.collect(), history, target }
     }
 
-    /// The name of a column in converted rows.
-    pub fn name_of(&self, id: ColumnId) -> Option<&str> {
-        self.history.name_in(self.target, id)
+    /// The names in converted rows of the columns that a record of `version` lists.
+    pub fn names_of(&self, version: TableVersion, listed: &[ListedColumn]) -> impl Iterator<Item = &str> {
+        self.history.ids_of(version, listed).into_iter().filter_map(|id| self.history.name_in(self.target, id))
     }
 
     /// Returns `None` if the version does not exist, or if the row is not an object.
@@ -46,7 +46,9 @@ impl RowConversion {
         }
 
         let fields: Fields<'_> = serde_json::from_slice(row).ok()?;
-        let names = BTreeMap::from_iter(self.history.columns(version)?.iter().map(|column| (column.id, &column.name)));
+        // If a version has several names of a column, the first is the latest.
+        let columns = self.history.columns(version)?.iter().rev();
+        let names = BTreeMap::from_iter(columns.map(|column| (column.id, &column.name)));
         let converted = self.history.columns(self.target)?.iter().filter_map(|column| {
             let value = match names.get(&column.id) {
                 Some(name) => fields.get(*name)?.get(),

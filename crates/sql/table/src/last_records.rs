@@ -105,6 +105,12 @@ const PART_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The keys that SQL gives to the records of these rows. `None` if a row cannot have one.
 pub type KeysOfRows = Box<dyn Fn(&RecordBatch) -> Option<Vec<Bytes>> + Send>;
 
+/// Records of one topic, in the order in which they must be applied.
+pub type RecordsByPartition = BTreeMap<PartitionIndex, BTreeMap<Offset, Record>>;
+
+/// Why the record at each position gives no row.
+pub type RecordsWithoutRows = BTreeMap<(PartitionIndex, Offset), String>;
+
 /// The changes of the rows, and the rejected records.
 type Copied = (Vec<ZBatch>, Vec<Rejected>);
 
@@ -135,6 +141,9 @@ pub struct LastRecords {
     /// The changes since [`Self::take_outranked`] that did not replace their row, because the key has a newer version
     /// in another partition.
     outranked: Vec<KeyedChange>,
+    /// Records that give no row when they are applied, each with its reason. The owner sets them while it copies the
+    /// records of a state that has omitted these rows.
+    pub without_rows: RecordsWithoutRows,
 }
 
 /// Decoded records of one partition that are being applied.
@@ -201,6 +210,7 @@ impl LastRecords {
             strays: StrayRows::open(tables)?,
             keys_of_rows: None,
             outranked: Vec::new(),
+            without_rows: BTreeMap::new(),
         })
     }
 
@@ -356,7 +366,7 @@ impl LastRecords {
         let Some(mut part) = old.next_keys(keys, PART_KEYS_MAX)? else { return Ok(None) };
         old.unpack(&mut part)?;
 
-        let mut by_partition = BTreeMap::<PartitionIndex, BTreeMap<Offset, Record>>::new();
+        let mut by_partition = RecordsByPartition::new();
         let mut lsns = BTreeMap::new();
         let mut deletions = Vec::new();
         let is_retyped =
@@ -385,6 +395,16 @@ impl LastRecords {
         // A deletion comes first, because it can hide the record of another partition.
         deletions.into_iter().try_for_each(|(key, version)| self.copy_deletion(&key, version, erasures.is_some()))?;
 
+        self.copy_records(by_partition, |partition, offset| lsns[&(partition, offset)]).map(Some)
+    }
+
+    /// Applies the last records of some keys, which come from another state and not from the log. `lsn_of` gets the
+    /// partition and the offset of each, and returns the LSN at which it was appended, or 0 if that is unknown.
+    pub fn copy_records(
+        &mut self,
+        by_partition: RecordsByPartition,
+        lsn_of: impl Fn(i32, i64) -> u64,
+    ) -> Result<Copied, RelationError> {
         let mut changes = Vec::new();
         let mut rejected = Vec::new();
         for (partition, records) in by_partition {
@@ -394,7 +414,7 @@ impl LastRecords {
 
             // An update of a row without a key has removed the previous row already.
             batch.changes.retain(|change| change.row.is_some());
-            batch.changes.iter_mut().for_each(|change| change.lsn = lsns[&(change.partition, change.offset)]);
+            batch.changes.iter_mut().for_each(|change| change.lsn = lsn_of(change.partition, change.offset));
             while let Some(change) = self.apply_part(&mut batch)? {
                 changes.push(change);
             }
@@ -402,7 +422,7 @@ impl LastRecords {
             rejected.append(&mut batch.decoded.rejected);
         }
         self.outranked.clear();
-        Ok(Some((changes, rejected)))
+        Ok((changes, rejected))
     }
 
     /// Takes over from `old` the counts that cannot be computed from stored records, when a table is written again.

@@ -66,3 +66,19 @@ proptest! {
         prop_assert_eq!(&SchemaHistory::decode(history.encode()).unwrap(), &*history);
     }
 }
+
+#[test]
+fn records_without_a_version_can_have_earlier_names() {
+    let history = &mut SchemaHistory::default();
+    ids(history, 1, &[(1, "id"), (2, "amount")]);
+    history.add_earlier_names(vec![VersionColumn { id: ColumnId(2), name: "cents".into() }]);
+
+    assert_eq!(Vec::from_iter(history.names_in(TableVersion::FIRST, ColumnId(2))), ["amount", "cents"]);
+    let listed =
+        [ListedColumn::Name("cents".into()), ListedColumn::Name("other".into()), ListedColumn::Id(ColumnId(1))];
+    assert_eq!(history.ids_of(TableVersion::FIRST, &listed), [ColumnId(2), ColumnId(1)]);
+
+    // New records have only the present names, and a new column can take an earlier one.
+    assert_eq!(history.registered(&upstream(1, &[(1, "id"), (2, "amount")]), true), Some(TableVersion(2)));
+    assert_eq!(ids(history, 1, &[(1, "id"), (2, "amount"), (3, "cents")]), [1, 2, 3]);
+}

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use daybook_types::{ColumnId, TableVersion};
+use daybook_types::{ListedColumn, TableVersion};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_128;
@@ -228,7 +228,8 @@ impl SortedRows<'_> {
             let needs_earlier = row.count > 0 && (kind == PATCH || !has_key);
             row.is_outdated = (needs_earlier && row.is_outdated) || !are_equal(&json, change.row);
             row.json = match kind {
-                PATCH => patched(&row, &json, change.omitted, self.conversion).ok_or(io::ErrorKind::InvalidData)?,
+                PATCH => patched(&row, &json, (change.version, change.omitted), self.conversion)
+                    .ok_or(io::ErrorKind::InvalidData)?,
                 _ => json.into_owned(),
             };
             row.count = if has_key { 1 } else { row.count + 1 };
@@ -286,12 +287,17 @@ fn hashed(row: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The row of an update, with the omitted values of the earlier row.
-fn patched(earlier: &Row, row: &[u8], omitted: &[u8], conversion: &RowConversion) -> Option<Vec<u8>> {
+fn patched(
+    earlier: &Row,
+    row: &[u8],
+    (version, omitted): (TableVersion, &[u8]),
+    conversion: &RowConversion,
+) -> Option<Vec<u8>> {
     let earlier = if earlier.count > 0 { fields(&earlier.json)? } else { Fields::new() };
 
     let mut row = fields(row)?;
-    let omitted: Vec<ColumnId> = serde_json::from_slice(omitted).ok()?;
-    for name in omitted.into_iter().filter_map(|id| conversion.name_of(id)) {
+    let omitted: Vec<ListedColumn> = serde_json::from_slice(omitted).ok()?;
+    for name in conversion.names_of(version, &omitted) {
         match earlier.get(name) {
             Some(value) => row.insert(name.to_owned(), *value),
             None => row.remove(name),

@@ -90,7 +90,7 @@ pub(crate) fn fields_by_version(
                 paths.push((index, steps.clone()));
                 continue;
             };
-            for name in ids.iter().filter_map(|id| history.name_in(version, *id)) {
+            for name in ids.iter().flat_map(|id| history.names_in(version, *id)) {
                 let mut renamed = steps.clone();
                 name.clone_into(&mut renamed[*at]);
                 paths.push((index, renamed));

@@ -160,7 +160,9 @@ impl<'e> Effects<'e> {
     /// The values that `record` omits. If one of our sources has written it ("captured"), it lists them itself.
     fn lacking_in(&mut self, record: &Record, partition: PartitionId) -> Lacking {
         if self.decoder.is_captured() {
-            return record.omitted().map_or(Lacking::Nothing, |_| Lacking::Columns(omitted_ids(record)));
+            return record
+                .omitted()
+                .map_or(Lacking::Nothing, |_| Lacking::Columns(self.decoder.omitted_ids(record, self.topic)));
         }
         match self.decoder.given_fields(record, partition) {
             Some((true, names)) => Lacking::AllFieldsExcept(names.into_iter().collect()),
@@ -177,7 +179,9 @@ impl<'e> Effects<'e> {
     ) -> Result<bool, DataflowError> {
         let given = match lacking {
             Lacking::Nothing => return Ok(false),
-            Lacking::Columns(ids) => return Ok(take_given(ids, &omitted_ids(&earlier.record))),
+            Lacking::Columns(ids) => {
+                return Ok(take_given(ids, &self.decoder.omitted_ids(&earlier.record, self.topic)));
+            }
             Lacking::AllFieldsExcept(given) => given,
         };
 
@@ -209,11 +213,6 @@ impl RowChanges for Effects<'_> {
             self.error.get_or_insert(error);
         }
     }
-}
-
-/// The columns that the record of a source omits, by their ids in the topic.
-pub(super) fn omitted_ids(record: &Record) -> Vec<ColumnId> {
-    record.omitted().and_then(|ids| serde_json::from_slice(ids).ok()).unwrap_or_default()
 }
 
 /// Removes from `needed` the columns that a record does not omit. Returns whether there were any.

@@ -20,14 +20,14 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::compute::interleave;
 use daybook_dataflow::DataflowError;
 use daybook_record::Record;
-use daybook_types::{Offset, PartitionId, PartitionIndex};
+use daybook_types::{ListedColumn, Offset, PartitionId, PartitionIndex};
 
 use super::LastRecords;
-use super::effects::omitted_ids;
 use super::key_records::{KeyRecords, StoredRecord};
 use crate::decode::{Decoded, Rejected};
 use crate::definition::{Column, ColumnOrigin};
 use crate::error::RelationError;
+use crate::table::omitted_columns;
 
 /// The rows of some keys.
 pub(super) struct KeyRows {
@@ -103,6 +103,11 @@ impl LastRecords {
         let mut locations = Vec::new();
         let mut outcomes = Vec::new();
         for (records, other_partitions) in keys.into_iter().zip(&other_partitions) {
+            if let Some(reason) = self.without_rows.get(&records.position()) {
+                outcomes.push(Outcome { has_row: false, reason: Some(reason.clone()), unfit_columns: Vec::new() });
+                continue;
+            }
+
             let mut inherited_columns = Vec::new();
             let (reason, unfit_columns) =
                 parts.inherit(records, other_partitions, table_columns, &mut inherited_columns);
@@ -213,8 +218,11 @@ fn note_omitted(stored: &mut StoredRecord, decoded: &Decoded, columns: &[Column]
 /// The record of a *captured* table, which one of our sources writes, lists the ids of the columns that it omits. A
 /// table that reads fields by name cannot match these ids, so it reports the column if the list has any.
 fn unavailable(record: &Record, Column { name, origin, nullable, missing_value, .. }: &Column) -> Option<String> {
-    let omitted = omitted_ids(record);
-    let has_value = if let ColumnOrigin::Captured(id) = origin { omitted.contains(id) } else { !omitted.is_empty() };
+    let has_value = omitted_columns(record).iter().any(|omitted| match (omitted, origin) {
+        (ListedColumn::Id(omitted), ColumnOrigin::Captured(id)) => omitted == id,
+        (ListedColumn::Name(omitted), ColumnOrigin::Captured(_)) => omitted == name,
+        _ => true,
+    });
     (has_value || !nullable && missing_value.is_none())
         .then(|| format!("column \"{name}\": an update has omitted its large value, and no earlier record has it"))
 }

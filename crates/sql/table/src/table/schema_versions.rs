@@ -21,8 +21,9 @@ use std::sync::Arc;
 use daybook_format::JsonPath;
 use daybook_format::json::{self, Slot, WantedPaths};
 use daybook_handle::ShardClient;
+use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{ColumnId, SchemaHistory, TableVersion, TopicId};
+use daybook_types::{ColumnId, ListedColumn, SchemaHistory, TableVersion, TopicId};
 
 use super::{Enveloped, TableDecoder};
 use crate::columns::Cell;
@@ -61,6 +62,15 @@ impl TableDecoder {
         }
     }
 
+    /// The columns that the record of a source omits, by their ids in the topic.
+    pub(crate) fn omitted_ids(&mut self, record: &Record, topic: TopicId) -> Vec<ColumnId> {
+        let Some(versions) = &mut self.schema_versions else { return Vec::new() };
+        if versions.history.topic != topic {
+            versions.history = versions.shard.schema_history(topic);
+        }
+        versions.history.ids_of(record.schema_version(), &omitted_columns(record))
+    }
+
     /// Prepares the decoder for a record of this version.
     pub(super) fn select_version(&mut self, topic: TopicId, version: TableVersion) -> Result<(), SqlError> {
         let (Some(versions), Enveloped::Debezium { debezium, .. }) = (&mut self.schema_versions, &mut self.envelope)
@@ -81,6 +91,11 @@ impl TableDecoder {
         versions.has_all_columns = of_version.is_some_and(|columns| columns.iter().all(|column| is_read(column.id)));
         Ok(())
     }
+}
+
+/// The columns that the record of a source omits, as its header lists them.
+pub(crate) fn omitted_columns(record: &Record) -> Vec<ListedColumn> {
+    record.omitted().and_then(|listed| serde_json::from_slice(listed).ok()).unwrap_or_default()
 }
 
 impl SchemaVersions {
@@ -113,7 +128,8 @@ impl SchemaVersions {
             ColumnOrigin::Captured(_) if self.history.is_empty() => vec![JsonPath::field(&column.name)],
             ColumnOrigin::Captured(id) => {
                 let mut ids = [id].into_iter().chain(self.successors.get(&id).into_iter().flatten().copied());
-                Vec::from_iter(ids.find_map(|id| self.history.name_in(version, id)).map(JsonPath::field))
+                let found = ids.find(|id| self.history.name_in(version, *id).is_some());
+                found.into_iter().flat_map(|id| self.history.names_in(version, id)).map(JsonPath::field).collect()
             }
             _ => column.value_paths().to_vec(),
         }));
