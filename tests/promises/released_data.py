@@ -7,7 +7,7 @@ from deployment import Deployment
 from harness import ROOT, later_clock, run
 
 FIXTURES = ROOT / "crates" / "test" / "harness" / "fixtures"
-REFUSED = {"data-0.1.0.tar.gz", "data-0.2.0.tar.gz"}
+WITHOUT_APPLICATION = "data-0.2.0.tar.gz"
 # If a record of the archive can expire, it does so during the test.
 FAST_CLEANING = {"cleaner.retention_interval_ms": 100, "cleaner.compaction_interval_ms": 100}
 HOURS = "SELECT extract(hour FROM start AT TIME ZONE 'UTC')::int, total FROM hourly"
@@ -22,7 +22,7 @@ def test_the_data_of_each_release_does_not_expire():
 
 
 def continue_each_release(days_later):
-    archives = [path for path in sorted(FIXTURES.glob("data-*.tar.gz")) if path.name not in REFUSED]
+    archives = [path for path in sorted(FIXTURES.glob("data-*.tar.gz")) if path.name != WITHOUT_APPLICATION]
     assert archives, f"{FIXTURES} has no archive of a release"
 
     for archive in archives:

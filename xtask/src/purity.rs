@@ -27,7 +27,12 @@ const KEPT: [Kept; 5] = [
         paths: &["crates/log/consensus/"],
     },
     Kept { package: "lsm-tree", crate_name: "lsm_tree", home: "crates/base/kv", paths: &["crates/base/kv/"] },
-    Kept { package: "fjall", crate_name: "fjall", home: "crates/base/kv", paths: &["crates/base/kv/"] },
+    Kept {
+        package: "fjall",
+        crate_name: "fjall",
+        home: "crates/base/kv",
+        paths: &["crates/base/kv/", "crates/app/migration_sql/src/relations/old_store.rs"],
+    },
     Kept {
         package: "kafka-protocol",
         crate_name: "kafka_protocol",

@@ -1,7 +1,7 @@
 //! Opens or creates the data directory of a node, before any of its shards is read.
 //!
 //! It takes a lock, because two processes would destroy each other's files. It also checks the file that identifies the
-//! directory: it belongs permanently to one node, and its format version must be supported. A directory with other
+//! directory: it belongs permanently to one node, and its format version must be the current one. A directory with other
 //! files is not initialized.
 //!
 //! A *shard* is one replicated log with its state, and has its own subdirectory. Shard 0 orders all writes, and *data
@@ -15,29 +15,23 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use daybook_migration::{FORMAT_VERSION, MigrationError, Progress, SqlMigration, has_migration};
+pub use daybook_migration::{LOCK_FILE, NODE_FILE};
 use daybook_shard::PendingBytes;
 use daybook_types::ShardId;
-use daybook_types::codec::MOVE_OLD_DATA;
 use daybook_world::{durable_copies, read_durable, write_durably};
 use thiserror::Error;
 use uuid::Uuid;
-
-/// Version of everything below the data directory. Any other is refused.
-const FORMAT_VERSION: u32 = 7;
 
 /// The shard that every data directory holds. All others are data shards.
 pub const SHARD: ShardId = ShardId(0);
 
 /// Permissions of a new data directory: other users have no access.
 const DIRECTORY_MODE: u32 = 0o750;
-/// The identity of the node. A directory without this file is new.
-pub const NODE_FILE: &str = "node.toml";
 /// What the server remembers about its cluster. The engine does not read it.
 pub const MEMBER_FILE: &str = "member.toml";
 /// The keys of stored secrets. Neither a backup nor the bucket has this file.
 pub const SECRET_KEYS_FILE: &str = "secrets.key";
-/// Locked by the process that has the directory open.
-pub const LOCK_FILE: &str = "lock";
 /// How long a process may take to end.
 const PROCESS_EXIT_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -87,8 +81,16 @@ pub enum DataDirError {
         path.display()
     )]
     NewerFormat { path: PathBuf, found: i64 },
-    #[error("{} has format version {found}, which Daybook 0.2 or earlier has written; {MOVE_OLD_DATA}", path.display())]
+    #[error(
+        "{} has format version {found}, which only a development build has written, and no release opens; run that build, \
+         or use an empty directory",
+        path.display()
+    )]
     OlderFormat { path: PathBuf, found: i64 },
+    #[error("{} has the older format version {found}; start `daybook serve` on it once, which migrates it", path.display())]
+    NotMigrated { path: PathBuf, found: i64 },
+    #[error("can't migrate {}: {cause}", path.display())]
+    Migration { path: PathBuf, cause: MigrationError },
     #[error("{} belongs to node {found}, but the configuration has node.id = {configured}", path.display())]
     OtherNode { path: PathBuf, found: i64, configured: u32 },
     #[error("{} is not a node file: {cause}; restore it from a backup", path.display())]
@@ -111,9 +113,15 @@ pub enum DataDirError {
 }
 
 impl DataDir {
-    /// [`DataDirLock::acquire`] followed by [`DataDirLock::open`].
+    /// [`Self::migrate`] without SQL, followed by [`DataDirLock::acquire`] and [`DataDirLock::open`].
     pub fn open(path: &Path, node_id: u32) -> Result<Self, DataDirError> {
+        Self::migrate(path, None, &mut Progress::default())?;
         DataDirLock::acquire(path)?.open(node_id)
+    }
+
+    /// Converts the directory if it has an older format. That needs `sql` if it has definitions. Blocks.
+    pub fn migrate(path: &Path, sql: Option<&dyn SqlMigration>, progress: &mut Progress) -> Result<(), DataDirError> {
+        daybook_migration::migrate(path, sql, progress).map_err(migration_error(path))
     }
 
     /// Durably moves the stopped node to another cluster. Only a recovery may do this.
@@ -145,7 +153,9 @@ impl DataDirLock {
         if !is_new {
             read_node_file(path)?;
         }
-        Ok(Self { path: path.to_owned(), file: Self::lock(path)? })
+        let lock = Self { path: path.to_owned(), file: Self::lock(path)? };
+        daybook_migration::finish_interrupted(path).map_err(migration_error(path))?;
+        Ok(lock)
     }
 
     /// Whether the directory has no identity yet.
@@ -267,6 +277,9 @@ fn read_node_file(path: &Path) -> Result<Identity, DataDirError> {
     if format_version > FORMAT_VERSION {
         return Err(DataDirError::NewerFormat { path: path.to_owned(), found: format_version.into() });
     }
+    if has_migration(format_version) {
+        return Err(DataDirError::NotMigrated { path: path.to_owned(), found: format_version.into() });
+    }
     if format_version < FORMAT_VERSION {
         return Err(DataDirError::OlderFormat { path: path.to_owned(), found: format_version.into() });
     }
@@ -281,6 +294,10 @@ fn read_node_file(path: &Path) -> Result<Identity, DataDirError> {
 /// Returns a function that adds the action and the path to an I/O error.
 pub(crate) fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     move |source| DataDirError::Io { verb, path: path.to_owned(), source }
+}
+
+fn migration_error(path: &Path) -> impl FnOnce(MigrationError) -> DataDirError {
+    move |cause| DataDirError::Migration { path: path.to_owned(), cause }
 }
 
 /// Creates the directory unless it exists. Missing parents get the default permissions.

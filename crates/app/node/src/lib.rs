@@ -5,7 +5,7 @@
 //!
 //! Files:
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line, and
-//!   `systemd` reports the state to systemd.
+//!   `systemd` reports the state to systemd. Before all that, `migrate` converts a directory of an older format.
 //! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator)
 //!   and `connector_settings` (the lists of the kinds of sources and sinks).
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
@@ -34,6 +34,7 @@ pub mod inspect;
 mod issuer_settings;
 mod kafka_listeners;
 pub mod lost_writes;
+mod migrate;
 mod new_history;
 mod node;
 mod node_metrics;

@@ -81,6 +81,8 @@ impl Node {
     /// `program` is the `daybook` program of the same build, which runs SQL.
     pub async fn start(program: &Path, settings: &Settings) -> anyhow::Result<Self> {
         let metrics = install_metrics()?;
+        let migrated = settings.clone();
+        tokio::task::spawn_blocking(move || crate::migrate::migrate_directory(&migrated)).await??;
         let member = open_member(settings, false).await?;
         tokio::select! {
             caught_up = catch_up(settings, &member, &metrics) => caught_up?,

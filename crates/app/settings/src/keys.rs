@@ -47,6 +47,8 @@ settings! {
         /// Number of this node; Kafka's broker id. Written into the data directory at the first start. A node that
         /// joins a cluster gets its number from the leader instead.
         id: u32 = "1" in 0 ..= 2147483647;
+        /// For tests. The process kills itself before this step of a migration of its data directory, counted from 1.
+        kill_migration_at_step: Option<u32> = "" in 1 ..= 1000000;
         /// Whether this node connects to the databases of sources. Disable it for a restored copy, which would otherwise
         /// take over the replication slots of the original.
         run_sources: bool = "true";

@@ -27,11 +27,6 @@ pub use layout::{Copied, Each, Framed, Layout, Rest, Shared, ToEnd, Trailing};
 pub use reader::Reader;
 pub use writer::Writer;
 
-/// Ends each message that refuses the data of version 0.2 or earlier.
-pub const MOVE_OLD_DATA: &str = "this program cannot read it. To move the data, serve it with the program that wrote it, \
-    start this program with an empty data directory, and copy it with `daybook dump`, a Kafka source and COPY; see \
-    docs/guides/move-old-data.md";
-
 /// Why bytes cannot be decoded. The caller adds which value it was reading.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum DecodeError {
@@ -39,7 +34,10 @@ pub enum DecodeError {
     Short,
     #[error("the data has format version {found}, but this program supports versions up to {known}; upgrade Daybook")]
     NewerFormat { found: u8, known: u8 },
-    #[error("the data has format version {found}, which Daybook 0.2 or earlier has written; {MOVE_OLD_DATA}")]
+    #[error(
+        "the data has format version {found}, which is older than Daybook 0.3; restore it with Daybook 0.2 (commit f50e8460), \
+         start and stop that server, and then open its data directory with this program"
+    )]
     OlderFormat { found: u8 },
     #[error("unknown tag {tag}; if a newer version of Daybook wrote the data, upgrade to that version")]
     UnknownTag { tag: u8 },

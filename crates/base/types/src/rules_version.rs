@@ -10,7 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::codec::{Codec, MOVE_OLD_DATA};
+use crate::codec::Codec;
 
 /// A version of the apply rules. Each version has a constant here that says what it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Codec)]
@@ -23,7 +23,10 @@ pub enum UnsupportedRules {
         "the data requires version {found} of the apply rules, but this program supports versions up to {supported}; upgrade Daybook"
     )]
     Newer { found: RulesVersion, supported: RulesVersion },
-    #[error("the data uses version {found} of the apply rules, which is from Daybook 0.2 or earlier; {MOVE_OLD_DATA}")]
+    #[error(
+        "the data uses version {found} of the apply rules, which is from Daybook 0.2 or earlier; stop all members of that \
+         version, and start each with this program on its own data directory"
+    )]
     Older { found: RulesVersion },
 }
 

@@ -104,7 +104,8 @@ pub(crate) struct DeliveryProgress {
 /// Identifies what the rows in a target were computed from. If it changes, all rows are sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Basis {
-    /// Identifies the view's result and its format, or the topic.
+    /// Identifies the view's result and its format, or the topic. 0 if a migration of the data directory has changed how
+    /// this is computed, and the sink has not connected since.
     pub input: u64,
     /// Identifies the columns of a table. Some targets can follow a change of them without a load.
     #[serde(default)]

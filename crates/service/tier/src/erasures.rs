@@ -72,10 +72,12 @@ impl Tier {
     }
 }
 
-/// Oldest first.
+/// Oldest first. An erasure in an older format is omitted: it is from before the migration of the data directory, so the
+/// state in each readable restore point has it.
 pub(crate) fn read_rules(main: &Bucket) -> Result<Vec<Erasure>, BucketError> {
     let read = |name: &String| get_sealed(main, &format!("{RULES_DIR}/{name}"), |from| Erasure::decode(from.slice()?));
-    main.list(RULES_DIR)?.iter().map(read).collect()
+    let names = main.list(RULES_DIR)?;
+    names.iter().map(read).filter(|erasure| !matches!(erasure, Err(BucketError::Unsupported { .. }))).collect()
 }
 
 impl Marks {

@@ -210,8 +210,14 @@ impl Worker {
 
     fn collect_if_due(&mut self) -> Result<(), TierError> {
         let interval = Duration::from_millis(self.tier.options.restore_point_interval_ms);
-        if self.collected.is_none_or(|at| at.elapsed() >= interval) {
-            self.collect()?;
+        if self.collected.is_some_and(|at| at.elapsed() < interval) {
+            return Ok(());
+        }
+
+        match self.collect() {
+            // After a migration, the chunks of the earlier restore points are unknown. So all stay until those expire.
+            Err(TierError::Bucket(BucketError::Unsupported { .. })) => self.collected = Some(Instant::now()),
+            collected => _ = collected?,
         }
         Ok(())
     }

@@ -46,7 +46,7 @@
 //! | Past changes, and which ones stay for readers | `change_history/`, `retain_option.rs`, `holds.rs` |
 //! | Failing rows and rejected records | `failing_rows.rs`, `failure_history.rs`, `needed_rows.rs`, `invalid_and_late_records.rs` |
 //! | Chunks in the column cache, and parallel scans | `chunks/`; for events and tables that only grow, `log_chunks.rs` |
-//! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `state_transfer.rs`, `scrub.rs` |
+//! | State on disk and in backups | `checkpoint.rs`, `state_dir.rs`, `state_transfer.rs`, `scrub.rs`; for migrations, `offline.rs` |
 
 mod blocking_wait;
 mod change_history;
@@ -79,6 +79,7 @@ mod log_chunks;
 mod memory_budget;
 mod names;
 mod needed_rows;
+mod offline;
 mod options;
 mod other_members;
 mod owner_check;
@@ -138,6 +139,7 @@ pub use input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
 pub use inputs::ViewInputs;
 pub use invalid_and_late_records::{RejectedRecord, RejectedSummary};
 pub use log_chunks::LogChunks;
+pub use offline::{OfflinePlans, OfflineRelation, StateWriter};
 pub use options::{OtherMembers, ViewOptions};
 pub use owner_check::{OwnerCheck, OwnerVerdict};
 pub use placement::{Assignment, PlacedCopy, Placement, PlacementReason};

@@ -153,7 +153,7 @@ impl StoredTable {
 }
 
 impl TableIdentity {
-    fn new(shard: &ShardClient, table: &TableDefinition, statement: &str, topic: TopicId) -> Self {
+    pub fn new(shard: &ShardClient, table: &TableDefinition, statement: &str, topic: TopicId) -> Self {
         let erased = shard.erasures().last_of(topic);
         let column_histories = table.columns.iter().map(|_| new_history()).collect();
         Self {
@@ -213,7 +213,7 @@ fn decoding_of(table: &TableDefinition) -> u64 {
 }
 
 /// Opens the last records of `table`, which `statement` defines. They read their rows from the result in `tables`.
-fn open_records(
+pub(crate) fn open_records(
     table: &TableDefinition,
     statement: &str,
     topic: TopicId,

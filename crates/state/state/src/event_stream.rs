@@ -38,8 +38,9 @@ pub use generation::STREAM_KEY_BYTES_MAX;
 pub use index::{InMemory, Located, StoreEpoch, StreamIndex};
 pub use lookup::{Order, ReadLimit};
 pub use position_gaps::PositionGaps;
-pub use stored::{EventLocation, Stream, StreamId};
+pub use stored::{EventLocation, Stream, StreamId, put_varint, varint};
 pub use streams::{BatchToIndex, Decided, Decision, EventStreams, FrozenIndex, RestoreError};
+pub use term::IndexTerm;
 pub use topics::{EventTopic, TopicNumber};
 pub use waiters::StreamWatch;
 

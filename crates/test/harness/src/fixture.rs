@@ -5,8 +5,8 @@ use std::process::Command;
 
 /// The releases whose data must open, oldest first.
 pub const FIXTURES: &[&str] = &["0.3.0"];
-/// The versions whose data must be refused.
-pub const REFUSED_FIXTURES: [&str; 2] = ["0.1.0", "0.2.0"];
+/// The release of which only a directory that has stopped cleanly opens.
+pub const MIGRATED_FIXTURE: &str = "0.2.0";
 
 /// The tables of a fixture. Each line continues `CREATE TABLE`, and `@` stands for a prefix of names.
 pub const FIXTURE_TABLES: &str = include_str!("../fixtures/tables.txt");

@@ -32,7 +32,7 @@ mod wait;
 
 pub use binary::binary;
 pub use cluster::Cluster;
-pub use fixture::{FIXTURE_TABLES, FIXTURE_VIEWS, FIXTURES, REFUSED_FIXTURES, unpack_fixture};
+pub use fixture::{FIXTURE_TABLES, FIXTURE_VIEWS, FIXTURES, MIGRATED_FIXTURE, unpack_fixture};
 pub use http::{HttpAnswer, http_get, http_post};
 pub use launch::Launch;
 pub use ports::reserved_port;

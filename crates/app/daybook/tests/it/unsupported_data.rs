@@ -6,18 +6,29 @@ use std::path::{Path, PathBuf};
 
 use daybook::{Daybook, NODE_FILE, Options};
 use daybook_kv::{Op, Space, Store};
+use daybook_test_harness::{MIGRATED_FIXTURE, unpack_fixture};
 use daybook_world::write_durably;
 use tempfile::TempDir;
 
 use crate::append;
 
 #[tokio::test]
-async fn an_earlier_directory_format() {
-    let directory = tempfile::tempdir().unwrap();
-    let identity = "format_version = 2\nnode_id = 1\ncluster_id = \"A\"\n";
-    write_durably(directory.path(), &directory.path().join(NODE_FILE), identity, 0o600).unwrap();
+async fn the_formats_of_development_builds() {
+    for format in [1, 2, 4, 5, 6] {
+        let directory = tempfile::tempdir().unwrap();
+        let identity = format!("format_version = {format}\nnode_id = 1\ncluster_id = \"A\"\n");
+        write_durably(directory.path(), &directory.path().join(NODE_FILE), &identity, 0o600).unwrap();
 
-    assert_refused(directory.path(), "format version 2").await;
+        assert_refused(directory.path(), &format!("format version {format}, which only a development build")).await;
+    }
+}
+
+#[tokio::test]
+async fn definitions_that_only_the_server_can_migrate() {
+    let root = tempfile::tempdir().unwrap();
+    unpack_fixture(MIGRATED_FIXTURE, root.path());
+
+    assert_refused(&root.path().join("recovered"), "start `daybook serve` on it once").await;
 }
 
 #[tokio::test]
@@ -43,7 +54,7 @@ async fn assert_refused(directory: &Path, cause: &str) {
     let before = files(directory);
     let message = Daybook::open(directory).await.unwrap_err().to_string();
 
-    assert!(message.contains(cause) && message.contains("move-old-data.md"), "{message}");
+    assert!(message.contains(cause), "{message}");
     assert!(files(directory) == before, "a file was changed");
 }
 

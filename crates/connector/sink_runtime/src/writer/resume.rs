@@ -122,6 +122,10 @@ impl TargetWriter {
             // The target has all changes of this table up to this LSN.
             let reached = known.reached(writer.position.lsn);
 
+            if let Some(earlier) = known.basis.as_mut().filter(|earlier| earlier.input == 0) {
+                *earlier = Basis { reloads: earlier.reloads, ..*basis };
+            }
+
             // If a migration has changed no row, the DDL of the target has done all that a load would do.
             if let Some(earlier) = &mut known.basis
                 && known.load == LoadState::Complete

@@ -158,7 +158,7 @@ pub(crate) fn location(from: &mut &[u8], before: &EventLocation) -> Result<Event
     Ok(EventLocation { partition: PartitionIndex(partition), offset: Offset(offset), position: Position(position), id })
 }
 
-pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
+pub fn put_varint(out: &mut BytesMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8(value as u8 | 0x80);
         value >>= 7;
@@ -166,7 +166,7 @@ pub(crate) fn put_varint(out: &mut BytesMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-pub(crate) fn varint(from: &mut &[u8]) -> Result<u64, DecodeError> {
+pub fn varint(from: &mut &[u8]) -> Result<u64, DecodeError> {
     let mut value = 0;
     for byte_index in 0..10 {
         let byte = from.try_get_u8().map_err(|_| DecodeError::Malformed)?;

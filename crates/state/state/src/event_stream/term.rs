@@ -9,7 +9,7 @@ use crate::event_stream::topics::TopicNumber;
 
 /// The hash of a name and its kind.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IndexTerm(pub u64);
+pub struct IndexTerm(pub u64);
 
 impl IndexTerm {
     pub fn of_type(name: &[u8]) -> Self {

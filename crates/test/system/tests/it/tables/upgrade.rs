@@ -1,9 +1,9 @@
 //! Stored views keep their results and continue, although their input was trimmed. The tests open the data of this
-//! program, and that of each supported release. The data of other versions is refused.
+//! program, and that of each release.
 //!
 //! `crates/test/harness/fixtures/README.md` describes the data.
 
-mod refused;
+mod from_0_2;
 mod write_fixture;
 
 use std::collections::BTreeMap;
@@ -25,14 +25,14 @@ type Rows = Vec<Vec<Option<String>>>;
 #[tokio::test]
 async fn views_continue_after_a_crash_after_a_clean_stop_and_from_a_backup() {
     for root in with_releases(write_fixture::views().await) {
-        check(&root.path().join("crashed")).await;
-        check(&root.path().join("recovered")).await;
+        check(&root.path().join("crashed"), VIEWS).await;
+        check(&root.path().join("recovered"), VIEWS).await;
 
         let restore = ["restore", "backup", "--data", "restored"];
         let output = Command::new(binary()).args(restore).current_dir(&root).output().unwrap();
         assert!(output.status.success(), "{output:?}");
 
-        check(&root.path().join("restored")).await;
+        check(&root.path().join("restored"), VIEWS).await;
     }
 }
 
@@ -80,17 +80,17 @@ fn launch_with_users(data: &Path) -> Launch {
 }
 
 /// The first two starts read the state of the fixture, because the first ends in a crash. The third reads a new one.
-async fn check(data: &Path) {
+async fn check(data: &Path, views: usize) {
     let launch = launch_with_users(data);
     for round in 0..3 {
         let server = launch.start().unwrap();
         let database = Database::connect_as(&server, ADMIN).await;
-        let before = checked_results(&database).await;
+        let before = checked_results(&database, views).await;
         assert_eq!(before["total"], [[Some((100 + round).to_string())]]);
         assert_eq!(database.rows("SELECT * FROM clicks").await.unwrap().len(), 10 + round);
 
         write_changes(&database, round).await;
-        for (view, rows) in checked_results(&database).await {
+        for (view, rows) in checked_results(&database, views).await {
             assert_ne!(rows, before[&view], "round {round} does not change {view}");
         }
 
@@ -122,7 +122,7 @@ async fn write_changes(database: &Database, round: usize) {
 }
 
 /// Compares each view with its query over the complete input, and the changelog topic with its view.
-async fn checked_results(database: &Database) -> BTreeMap<String, Rows> {
+async fn checked_results(database: &Database, views: usize) -> BTreeMap<String, Rows> {
     let mut results = BTreeMap::new();
     for view in database.rows("SELECT name FROM daybook.views").await.unwrap().into_iter().flatten().flatten() {
         let expected = sorted_rows(database, &format!("expected_{view}")).await.unwrap();
@@ -130,7 +130,7 @@ async fn checked_results(database: &Database) -> BTreeMap<String, Rows> {
         results.insert(view, expected);
     }
 
-    assert_eq!(results.len(), VIEWS);
+    assert_eq!(results.len(), views);
     wait_for_rows(database, "spend_changes", &results["spend"]).await;
     results
 }

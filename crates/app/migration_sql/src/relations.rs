@@ -1,0 +1,116 @@
+//! Converts the stores of all tables with stored rows and all materialized views. Their input can be gone, so each store
+//! can be the only copy of its rows.
+//!
+//! A store is not converted if the current planner makes other operators for its query. If all input of that view is
+//! available, it gets no store, and is built again when the server starts. Otherwise the migration is refused.
+//!
+//! Files:
+//! - `old_store.rs`: reading a store of format 3.
+//! - `old_rows.rs`: its rows, and its retained changes.
+//! - `table.rs`, `view.rs`: what differs between the two kinds.
+//! - `invalid_records.rs`: the rows that a table has omitted.
+
+mod invalid_records;
+mod old_rows;
+mod old_store;
+mod table;
+mod view;
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+
+use daybook_handle::{DefinitionKind, ShardClient};
+use daybook_migration::{Context, MigrationError, Progress};
+use daybook_sql_catalog::{Binding, SqlCatalog};
+use daybook_view::{OfflinePlans, OfflineRelation};
+
+use self::old_store::OldStore;
+use crate::Result;
+
+/// Exists once a store has a checkpoint.
+const CHECKPOINTED_FILE: &str = "checkpointed";
+/// Exists until the result of a new view is first readable.
+const FIRST_BUILD_FILE: &str = "first-build";
+
+/// The files and the plan of one relation.
+struct Conversion<'a> {
+    old: OldStore,
+    new_dir: &'a Path,
+    relation: &'a OfflineRelation,
+    shard: &'a ShardClient,
+    progress: &'a mut Progress,
+}
+
+/// What has become of a store, unless the disk has failed.
+enum Outcome {
+    Converted,
+    /// The current program cannot continue with it, for this reason.
+    Unfit(String),
+}
+
+pub(crate) fn convert(
+    shard: &ShardClient,
+    old_views: &Path,
+    new_views: &Path,
+    progress: &mut Progress,
+) -> Result<(), MigrationError> {
+    let catalog = Arc::new(SqlCatalog::new(shard.definitions()));
+    let mut plans = OfflinePlans::new(Arc::clone(&catalog));
+    let mut lost = Vec::new();
+    for item in catalog.inputs_first() {
+        let binding = match item.kind {
+            DefinitionKind::MaterializedView => Binding::of(&item),
+            _ if item.is_stored_table() => Binding::of_table(&item),
+            _ => continue,
+        };
+        let relation = plans.plan(&item);
+        let old_dir = old_views.join(binding.state().unwrap_or_default());
+        let new_dir = new_views.join(binding.state().unwrap_or_default());
+        let failed = || format!("convert {}", old_dir.display());
+
+        // A relation that runs on other members has no directory here.
+        if old_dir.join(CHECKPOINTED_FILE).exists() {
+            progress.begin_step(&format!("converting the stored rows of {}", item.name));
+            let outcome = match &relation {
+                Ok(relation) => {
+                    let old = OldStore::open(&old_dir).context(failed)?;
+                    let conversion = Conversion { old, new_dir: &new_dir, relation, shard, progress };
+                    conversion.run(item.is_stored_table()).context(failed)?
+                }
+                Err(error) => Outcome::Unfit(format!("its query can't be planned: {error}")),
+            };
+
+            if let Outcome::Unfit(reason) = outcome {
+                let _ = fs::remove_dir_all(&new_dir);
+                if relation.is_ok_and(|relation| relation.can_be_rebuilt(shard))
+                    || old_dir.join(FIRST_BUILD_FILE).exists()
+                {
+                    tracing::info!(
+                        relation = item.name,
+                        reason,
+                        "migration: the relation will be built again from its input"
+                    );
+                } else {
+                    lost.push(format!("  {}: {reason}", item.name));
+                }
+            }
+        }
+        if old_dir.join(FIRST_BUILD_FILE).exists() {
+            fs::create_dir_all(&new_dir)
+                .and_then(|()| fs::write(new_dir.join(FIRST_BUILD_FILE), []))
+                .context(failed)?;
+        }
+    }
+    if lost.is_empty() { Ok(()) } else { Err(MigrationError::WouldLoseResults { relations: lost }) }
+}
+
+impl Conversion<'_> {
+    fn run(self, is_table: bool) -> Result<Outcome> {
+        // Arrow panics if the bytes of a row do not have the expected types.
+        let converted =
+            catch_unwind(AssertUnwindSafe(|| if is_table { table::convert(self) } else { view::convert(self) }));
+        converted.unwrap_or_else(|_| Ok(Outcome::Unfit("its stored rows have other types than its columns".to_owned())))
+    }
+}
