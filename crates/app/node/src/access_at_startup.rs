@@ -111,7 +111,7 @@ async fn create_first_administrator(settings: &Settings, access: &Access) -> any
     )
 }
 
-fn admin_password(settings: &Settings) -> anyhow::Result<Option<String>> {
+pub(crate) fn admin_password(settings: &Settings) -> anyhow::Result<Option<String>> {
     let Some(path) = &settings.security.admin_password_file else {
         return Ok(settings.security.admin_password.clone().map(|password| password.0));
     };

@@ -7,7 +7,7 @@
 //! - Start and stop: `node` starts the services and listeners; `serve` has the signals and the ready line, and
 //!   `systemd` reports the state to systemd. Before all that, `migrate` converts a directory of an older format.
 //! - Applying the settings: `engine_options`, `kafka_listeners`, `issuer_settings`, `access_at_startup` (the first administrator)
-//!   and `connector_settings` (the lists of the kinds of sources and sinks).
+//!   and `connector_settings` (the lists of the kinds of sources and sinks). `setting_problems` checks them before a start.
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
 //!   function.
 //! - HTTP: `backup_routes`, `erasure_routes`, `event_routes` and `console`.
@@ -46,6 +46,7 @@ mod restore;
 mod restored_erasures;
 mod retention_holds;
 mod serve;
+mod setting_problems;
 mod sql_process;
 mod stopped_shard;
 mod systemd;
@@ -62,5 +63,6 @@ pub use recover::{Recovery, RecoveryOptions, recover};
 pub use restore::{Restored, refuse_outdated_backup, restore, restore_from_bucket};
 pub use restored_erasures::{ExportedErasures, RepeatedErasures};
 pub use serve::{AfterServe, ServeOptions, serve, stop_requested};
+pub use setting_problems::setting_problems;
 pub use sql_process::run_sql_process;
 pub use systemd::Notifier;

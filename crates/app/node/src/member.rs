@@ -48,4 +48,4 @@ pub use stop_reason::Ending;
 pub use stopped_member::StoppedMember;
 pub use tier::{tier_directory, tier_options};
 pub use transports::client_transport;
-pub(crate) use transports::end_user_transport;
+pub(crate) use transports::{check_client_tls, check_member_tls, end_user_transport};

@@ -29,7 +29,7 @@ use daybook_http_api::otlp::OtlpReceiver;
 use daybook_http_api::topic::{StoredTables, TopicApi};
 use daybook_http_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_kafka_api::Coordinators;
-use daybook_listen::{Transport, TrustedProxies};
+use daybook_listen::Transport;
 use daybook_queues::persistent_subscription::{SubscriptionService, Subscriptions};
 use daybook_queues::share_group::{ShareDelivery, ShareService};
 use daybook_sampler::{Sampler, SamplerParts};
@@ -52,6 +52,7 @@ use crate::member::{Ending, LocalMember, Port, end_user_transport, resolve};
 use crate::node_metrics::NodeMetrics;
 use crate::restored_erasures::{apply_pending, pending_path};
 use crate::retention_holds::ClusterHolds;
+use crate::setting_problems::{allowed_origins, check_settings, trusted_proxies};
 use crate::sql_process::SqlProcess;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
@@ -81,6 +82,7 @@ impl Node {
     /// `program` is the `daybook` program of the same build, which runs SQL.
     pub async fn start(program: &Path, settings: &Settings) -> anyhow::Result<Self> {
         let metrics = install_metrics()?;
+        check_settings(settings)?;
         let migrated = settings.clone();
         tokio::task::spawn_blocking(move || crate::migrate::migrate_directory(&migrated)).await??;
         let member = open_member(settings, false).await?;
@@ -123,7 +125,7 @@ impl Node {
         let extra_kafka = kafka_listeners::bind_extra(&mut kafka, settings).await?;
         let mut http = bind_http(settings, &member).await?;
         let mut tls_tasks = JoinSet::new();
-        let end_users = bind_for_end_users(settings, &access, &mut http, &mut tls_tasks).await?;
+        let end_users = bind_for_end_users(settings, &mut http, &mut tls_tasks).await?;
         let subscriptions = services.add(SubscriptionService(store.clone()));
         let policy = connector_policy(settings);
         let temporary_files = daybook_account::TemporaryFiles::new(settings.data.clone());
@@ -311,17 +313,14 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
     let allowed =
         settings.http.allowed_hosts.iter().flat_map(|names| names.split(',')).map(|name| name.trim().to_owned());
     let host_names = addresses.into_iter().flatten().map(|address| address.host.clone()).chain(allowed).collect();
-    let origins =
-        settings.http.allowed_origins.as_deref().unwrap_or_default().parse::<daybook_http_api::AllowedOrigins>();
-    let proxies = settings.http.trusted_proxies.as_deref().unwrap_or_default().parse::<TrustedProxies>();
     let options = PortOptions {
         host_names,
         oidc: crate::issuer_settings::oidc_provider(settings)?,
-        origins: origins.context("can't use http.allowed_origins")?,
+        origins: allowed_origins(settings)?,
         connections_max: settings.http.connections_max as usize,
         connections_per_user_max: settings.http.connections_per_user_max as usize,
         end_user_requests_per_address_max: settings.http.end_user_requests_per_address_max as usize,
-        transport: Transport { proxies: proxies.context("can't use http.trusted_proxies")?, ..member.transport() },
+        transport: Transport { proxies: trusted_proxies(settings)?, ..member.transport() },
         is_outdated: member.engine().shards().of_metadata().watch_outdated(),
         ..PortOptions::default()
     };
@@ -330,16 +329,10 @@ async fn bind_http(settings: &Settings, member: &LocalMember) -> anyhow::Result<
 
 async fn bind_for_end_users(
     settings: &Settings,
-    access: &daybook_auth::Access,
     http: &mut HttpPort,
     tls_tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<Option<SocketAddr>> {
     let Some(listen) = &settings.http.end_user_listen else { return Ok(None) };
-    anyhow::ensure!(
-        access.accepts_jwt(),
-        "http.end_user_listen accepts only JWTs, but no issuer is configured; see docs/guides/web-application.md"
-    );
-
     let failure = || format!("can't listen for end users on {listen}; check http.end_user_listen");
     let address = resolve(&listen.to_string()).with_context(failure)?;
     let transport = end_user_transport(settings, tls_tasks)?;

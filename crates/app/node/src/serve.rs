@@ -66,6 +66,7 @@ pub fn serve(settings: &Settings, options: ServeOptions) -> anyhow::Result<After
 
     let notifier = if options.is_supervised { Notifier::default() } else { Notifier::from_environment()? };
     notifier.status("recovering its data, or waiting for other members; the log has details");
+    crate::setting_problems::check_settings(settings)?;
     crate::migrate::migrate_directory(settings)?;
     let mut settings = settings.clone();
     crate::follow_bucket::prepare(&mut settings)?;

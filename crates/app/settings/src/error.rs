@@ -31,6 +31,8 @@ pub enum SettingsError {
         kind.to_uppercase()
     )]
     Connector { kind: String, name: String, from: Source },
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n"))]
+    Several(Vec<SettingsError>),
 }
 
 impl SettingsError {

@@ -53,10 +53,11 @@ impl IssuerSections {
         options.push(option);
     }
 
-    pub fn finish(self) -> Result<Vec<IssuerSettings>, SettingsError> {
+    pub fn finish(self, errors: &mut Vec<SettingsError>) -> Vec<IssuerSettings> {
         let sections = self.0.into_iter().map(|(name, options)| IssuerSection { name, options });
         sections
             .map(|section| read(&section).map_err(|problem| SettingsError::Issuer { name: section.name, problem }))
+            .filter_map(|issuer| issuer.map_err(|error| errors.push(error)).ok())
             .collect()
     }
 }

@@ -78,6 +78,18 @@ impl Layers {
 
     /// The effective settings.
     pub fn resolve_settings(&self) -> Result<Settings, SettingsError> {
+        let (settings, mut errors) = self.resolve_valid_settings()?;
+        match errors.len() {
+            0 => Ok(settings),
+            1 => Err(errors.remove(0)),
+            _ => Err(SettingsError::Several(errors)),
+        }
+    }
+
+    /// The settings that result if the invalid inputs are ignored, and an error for each of those. Fails only if the
+    /// file cannot be parsed.
+    pub fn resolve_valid_settings(&self) -> Result<(Settings, Vec<SettingsError>), SettingsError> {
+        let mut errors = Vec::new();
         let mut entries: Vec<Entry> = KEYS.iter().map(default_entry).collect();
         let mut issuers = IssuerSections::default();
         if let Some((path, text)) = &self.file {
@@ -85,28 +97,28 @@ impl Layers {
                 let source = Source::File { path: path.clone(), line: found.line };
                 // Sources and sinks are defined in SQL. Their sections get an error of their own that says so.
                 if let Some((kind @ ("source" | "sink"), name, _)) = named_section_option(&found.key) {
-                    return Err(SettingsError::Connector {
+                    errors.push(SettingsError::Connector {
                         kind: kind.to_owned(),
                         name: name.to_owned(),
                         from: source,
                     });
+                    continue;
                 }
                 if let Some(("issuer", name, option)) = named_section_option(&found.key) {
                     issuers.set(name, IssuerOption { name: option.to_owned(), value: found.value, source });
                     continue;
                 }
-                set(&mut entries, &found.key, &found.value, found.form, source)?;
+                errors.extend(set(&mut entries, &found.key, &found.value, found.form, source).err());
             }
         }
         for (variable, value) in &self.environment {
             let Some(key) = KEYS.iter().find(|key| key.environment_name() == *variable) else {
                 // Kubernetes sets variables such as `DAYBOOK_SERVICE_HOST` if a service is named daybook.
-                if is_service_link(variable, value) {
-                    continue;
-                }
-                return Err(self.unknown_variable(variable));
+                errors.extend((!is_service_link(variable, value)).then(|| self.unknown_variable(variable)));
+                continue;
             };
-            set(&mut entries, key.name, value, Form::Quoted, Source::Environment { variable: variable.clone() })?;
+            let source = Source::Environment { variable: variable.clone() };
+            errors.extend(set(&mut entries, key.name, value, Form::Quoted, source).err());
         }
         for Flag { key, value, flag } in &self.flags {
             let source = Source::Flag { flag: flag.clone() };
@@ -114,14 +126,14 @@ impl Layers {
                 issuers.set(name, IssuerOption { name: option.to_owned(), value: value.clone(), source });
                 continue;
             }
-            set(&mut entries, key, value, Form::Quoted, source)?;
+            errors.extend(set(&mut entries, key, value, Form::Quoted, source).err());
         }
         let mut settings =
             Settings::from_entries(entries).expect("every entry was accepted by its key when it was set");
-        settings.issuers = issuers.finish()?;
+        settings.issuers = issuers.finish(&mut errors);
         settings.entries.iter_mut().for_each(|entry| entry.value = without_secret(entry.key, &entry.value));
-        check_together(&settings)?;
-        Ok(settings)
+        check_together(&settings, &mut errors);
+        Ok((settings, errors))
     }
 
     fn unknown_variable(&self, variable: &str) -> SettingsError {
@@ -176,58 +188,54 @@ fn closeness(asked: &str, known: &str) -> f64 {
 }
 
 /// Checks rules that involve several keys.
-fn check_together(settings: &Settings) -> Result<(), SettingsError> {
-    let conflict = |key: &str, problem: String| {
+fn check_together(settings: &Settings, errors: &mut Vec<SettingsError>) {
+    let mut conflict = |key: &str, problem: String| {
         let entry = settings.entry(key).expect("the key is in the table");
         let value = entry.value.clone();
         let from = entry.source.clone();
-        Err(SettingsError::Conflict { key: entry.key, value, from, problem })
+        errors.push(SettingsError::Conflict { key: entry.key, value, from, problem });
     };
     if settings.cluster.advertised.is_none() && settings.cluster.listen.is_wildcard() {
         let problem = "means every interface, which other members can't connect to; set cluster.advertised to the \
                        address that they should use";
-        return conflict("cluster.listen", problem.to_owned());
+        conflict("cluster.listen", problem.to_owned());
     }
     let can_bootstrap = |join: &crate::JoinToken| {
         join.addresses.len() > 1 && (join.secret.is_some() || settings.cluster.secret.is_some())
     };
     if settings.cluster.bootstrap && !settings.cluster.join.as_ref().is_some_and(can_bootstrap) {
         let problem = "needs cluster.secret, and the addresses of all initial members (at least two) in cluster.join";
-        return conflict("cluster.bootstrap", problem.to_owned());
+        conflict("cluster.bootstrap", problem.to_owned());
     }
     if settings.cluster.previous_secret.is_some() && settings.cluster.secret.is_none() {
-        return conflict("cluster.previous_secret", "needs the new secret in cluster.secret".to_owned());
+        conflict("cluster.previous_secret", "needs the new secret in cluster.secret".to_owned());
     }
     if settings.cluster.rejoin_id.is_some() && settings.cluster.join.is_none() {
-        return conflict("cluster.rejoin_id", "needs the addresses of the other members in cluster.join".to_owned());
+        conflict("cluster.rejoin_id", "needs the addresses of the other members in cluster.join".to_owned());
     }
     let min = settings.group.session_timeout_min_ms;
     let max = settings.group.session_timeout_max_ms;
     if min > max {
-        return conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));
+        conflict("group.session_timeout_min_ms", format!("is above group.session_timeout_max_ms = {max}"));
     }
     if settings.sql.process_memory_bytes_max.is_some_and(|bytes| bytes.0 < 128 << 20) {
-        return conflict("sql.process_memory_bytes_max", "is too small to run SQL; set at least 128MiB".to_owned());
+        conflict("sql.process_memory_bytes_max", "is too small to run SQL; set at least 128MiB".to_owned());
     }
     let security = &settings.security;
     if security.jwks.is_some() && (security.jwt_issuer.is_none() || security.jwt_audience.is_none()) {
         let problem = "would accept tokens for other services; set security.jwt_issuer and security.jwt_audience";
-        return conflict("security.jwks", problem.to_owned());
+        conflict("security.jwks", problem.to_owned());
     }
     if security.admin_password.is_some() && security.admin_password_file.is_some() {
-        return conflict(
-            "security.admin_password_file",
-            "is set together with security.admin_password; remove one".to_owned(),
-        );
+        conflict("security.admin_password_file", "is set together with security.admin_password; remove one".to_owned());
     }
     let group = &settings.group;
     let min = group.share_record_lock_duration_min_ms;
     let max = group.share_record_lock_duration_max_ms;
     if !(min..=max).contains(&group.share_record_lock_duration_ms) {
         let problem = format!("is not between group.share_record_lock_duration_min_ms = {min} and _max_ms = {max}");
-        return conflict("group.share_record_lock_duration_ms", problem);
+        conflict("group.share_record_lock_duration_ms", problem);
     }
-    Ok(())
 }
 
 impl Settings {

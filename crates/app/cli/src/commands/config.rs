@@ -1,4 +1,5 @@
 //! `daybook config` prints the settings that a server would use and where each value came from, or lists all keys.
+//! It names each setting that would prevent the start.
 //!
 //! This file also has the flags that `serve` and the other commands with settings share. A setting comes from a flag,
 //! or else from an environment variable, or else from the TOML file, or else has its default.
@@ -120,6 +121,10 @@ impl SettingFlags {
         &self,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Settings, SettingsError> {
+        self.layers(environment)?.resolve_settings()
+    }
+
+    fn layers(&self, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Layers, SettingsError> {
         let mut layers = Layers::default();
         if let Some(path) = &self.config {
             layers.read_file(path)?;
@@ -128,7 +133,7 @@ impl SettingFlags {
         for (key, value, flag) in self.assignments() {
             layers.set_flag(key, &value, flag);
         }
-        layers.resolve_settings()
+        Ok(layers)
     }
 
     /// The key, value and flag of each setting on the command line. A dedicated flag comes after `--set` and overrides it,
@@ -191,7 +196,18 @@ pub fn run(session: &Session, arguments: &ConfigArguments) -> anyhow::Result<()>
     if arguments.keys {
         return print_keys(session);
     }
-    let settings = arguments.settings.resolve_settings()?;
+    let (settings, errors) = arguments.settings.layers(std::env::vars_os())?.resolve_valid_settings()?;
+    if errors.is_empty() {
+        print_values(session, &settings)?;
+    }
+
+    let problems = errors.iter().map(ToString::to_string).chain(daybook_node::setting_problems(&settings));
+    let problems = Vec::from_iter(problems);
+    anyhow::ensure!(problems.is_empty(), "{}", problems.join("\n"));
+    Ok(())
+}
+
+fn print_values(session: &Session, settings: &Settings) -> anyhow::Result<()> {
     let rows = settings.entries_for_users().map(|entry| ValueRow {
         key: entry.key.to_owned(),
         value: entry.value.clone(),

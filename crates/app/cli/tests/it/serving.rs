@@ -80,6 +80,18 @@ fn invalid_settings_are_reported_before_startup() {
 }
 
 #[test]
+fn config_names_each_setting_that_prevents_the_start() {
+    let settings = ["wal.sync=never", "kafka.listn=x", "cluster.rejoin_id=1", "http.trusted_proxies=x", "tls.key=/x"];
+    let output = daybook().arg("config").args(settings.map(|setting| format!("--set={setting}"))).output().unwrap();
+
+    assert_eq!(output.status.code(), Some(1));
+    let message = String::from_utf8(output.stderr).unwrap();
+    for (key, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
+        assert!(message.contains(key), "{key} is missing in {message}");
+    }
+}
+
+#[test]
 fn wrong_usage_is_exit_code_2_and_no_server_is_1() {
     assert_eq!(alone(&["topic"]).status.code(), Some(2));
     assert_eq!(alone(&["frobnicate"]).status.code(), Some(2));

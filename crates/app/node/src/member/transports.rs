@@ -44,6 +44,16 @@ pub(crate) fn end_user_transport(settings: &Settings, tasks: &mut JoinSet<()>) -
     transport(settings, client_options(settings)?.map(without_client_ca), "end_users", tasks)
 }
 
+/// Fails if the client ports could not be opened with the TLS settings.
+pub(crate) fn check_client_tls(settings: &Settings) -> anyhow::Result<()> {
+    Ok(client_options(settings)?.map(ServerTls::load).transpose().map(drop)?)
+}
+
+/// The same for the port of the members.
+pub(crate) fn check_member_tls(settings: &Settings) -> anyhow::Result<()> {
+    Ok(member_options(settings)?.map(ServerTls::load).transpose().map(drop)?)
+}
+
 fn transport(
     settings: &Settings,
     options: Option<TlsOptions>,
