@@ -1,4 +1,4 @@
-"""The files and the program of release 0.3. Both are made once from its commit, and kept in target/upgrade."""
+"""The files and the program of a release, by default 0.3. Both are made once from its commit, and kept in target/upgrade."""
 
 import io
 import shutil
@@ -8,22 +8,23 @@ import tarfile
 from harness import ROOT, install
 
 COMMIT = "84a04a1fa0114989ee2469388cad450e795c2ddf"
-HOME = ROOT / "target" / "upgrade" / COMMIT[:8]
+COMMIT_OF_0_2 = "f50e846039385d2ccd320abc4937b16942026d59"
+HOME = ROOT / "target" / "upgrade"
 # The changes of later releases are above this line of the changelog.
 CHANGELOG_HEADING = "## 0.3.0 "
 
 
-def files():
+def files(commit=COMMIT):
     """Returns the directory with the files of the commit."""
-    directory = HOME / "files"
-    install.once(directory, [], lambda: extract(directory))
+    directory = HOME / commit[:8] / "files"
+    install.once(directory, [], lambda: extract(commit, directory))
     return directory
 
 
-def extract(directory):
-    archive = subprocess.run(["git", "-C", ROOT, "archive", COMMIT], capture_output=True)
+def extract(commit, directory):
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True)
     if archive.returncode:
-        raise install.Unavailable(f"this clone does not have commit {COMMIT[:8]}, which is release 0.3 ({archive.stderr.decode().strip()}); "
+        raise install.Unavailable(f"this clone does not have commit {commit[:8]} ({archive.stderr.decode().strip()}); "
                                   "if the clone is shallow, run `git fetch --unshallow`")
     shutil.rmtree(directory, ignore_errors=True)
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
@@ -35,13 +36,13 @@ def extract(directory):
     (directory / "target" / "clients").symlink_to(install.CLIENTS)
 
 
-def build():
+def build(commit):
     """Returns the path of a development build. Only the program is kept, because the other results need several gigabytes."""
-    program = HOME / "daybook"
+    program = HOME / commit[:8] / "daybook"
 
     def make():
-        results = HOME / "build"
-        install.command("cargo", "build", "--locked", "--package", "daybook-cli", "--target-dir", results, cwd=files())
+        results = program.with_name("build")
+        install.command("cargo", "build", "--locked", "--package", "daybook-cli", "--target-dir", results, cwd=files(commit))
         shutil.copy(results / "debug" / "daybook", program)
         shutil.rmtree(results)
 

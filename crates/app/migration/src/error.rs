@@ -26,7 +26,7 @@ pub enum MigrationError {
     #[error(
         "the stored results of some tables or views would be lost, so the directory still has the format of Daybook 0.2. \
          Open it with that version (commit f50e8460), copy each result that you need with CREATE TABLE … AS, drop these \
-         relations, and stop the server:\n{}",
+         relations after SET daybook.allow_data_loss = on, and stop the server:\n{}",
         relations.join("\n")
     )]
     WouldLoseResults { relations: Vec<String> },

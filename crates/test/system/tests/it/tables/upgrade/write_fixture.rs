@@ -7,7 +7,7 @@ use std::process::Command;
 use daybook_test_harness::{FIXTURE_TABLES, FIXTURE_VIEWS, Launch, Server, binary};
 use tempfile::TempDir;
 
-use super::{ADMIN, checked_results, launch_with_users, wait_for_rows};
+use super::{ADMIN, VIEWS, checked_results, launch_with_users, wait_for_rows};
 use crate::tables::database::{Database, Line};
 
 /// Of the topics that are trimmed, and of their complete copies.
@@ -28,23 +28,23 @@ pub(super) async fn views() -> TempDir {
     }
     create_tables(&database).await;
     create_views(&database).await;
-    checked_results(&database).await;
+    checked_results(&database, VIEWS).await;
     server.terminate();
 
     let server = launch.start().unwrap();
     let database = Database::connect_as(&server, ADMIN).await;
-    checked_results(&database).await;
+    checked_results(&database, VIEWS).await;
     for (topic, offset) in [("clicks", 90), ("orders", 30), ("customers", 5), ("cart", 3)] {
         run(root, &server, &format!("topic trim {topic} --before {offset}"));
     }
     run(root, &server, "backup backup");
     write(&database, "orders", &[16], |id| format!(r#"{{"id":{id},"customer":1,"amount":16.5}}"#)).await;
-    checked_results(&database).await;
+    checked_results(&database, VIEWS).await;
     server.kill();
 
     assert!(Command::new("cp").args(["-a", "crashed", "recovered"]).current_dir(root).status().unwrap().success());
     let server = launch_with_users(&root.join("recovered")).start().unwrap();
-    checked_results(&Database::connect_as(&server, ADMIN).await).await;
+    checked_results(&Database::connect_as(&server, ADMIN).await, VIEWS).await;
     server.terminate();
     dir
 }
