@@ -138,7 +138,7 @@ def write_second(app):
 
 
 def expect_columns_to_have_ids(app):
-    """The policy, the index and the view follow a renamed column. A new column with its name does not take its place."""
+    """The policy, the index, the view and the key of the sink follow a renamed column. A new column with its name does not take its place."""
     assets = app.sql("SELECT * FROM assets")
     app.sql(
         "ALTER TABLE accounts RENAME COLUMN name TO holder",
@@ -149,6 +149,9 @@ def expect_columns_to_have_ids(app):
     app.expect("SELECT holder FROM accounts WHERE euros = 20", [("dee",)])
     app.expect("SELECT * FROM assets", assets)
     app.expect("SELECT name FROM daybook.indexes WHERE error IS NOT NULL", [])
+
+    app.sql("UPDATE accounts SET euros = 77 WHERE holder = 'dee'", "WAIT FOR SINK account_holders")
+    app.expect("SELECT DISTINCT key LIKE '%dee%' FROM records('account-holders') WHERE value LIKE '%77.00%'", [(True,)])
 
 
 def expect_deleted_stream_to_be_hidden(app):

@@ -77,6 +77,8 @@ CREATE SINK closed_hours FROM hourly INTO TOPIC (topic = 'closed-hours', mode = 
 
 CREATE SINK remaining_items FROM remaining INTO TOPIC (topic = 'remaining-items', key = 'item');
 
+CREATE SINK account_holders FROM accounts INTO TOPIC (topic = 'account-holders', key = 'name');
+
 CREATE USER ann PASSWORD 'password-of-the-tests';
 
 GRANT SELECT ON accounts TO ann;

@@ -16,6 +16,8 @@ POSTGRES_SCHEMA = """
     INSERT INTO posts SELECT n, 'draft', repeat(md5(n::text), 500) FROM generate_series(1, 3) n;
     INSERT INTO visits VALUES ('home', 1), ('home', 1), ('help', 2);
     INSERT INTO cards VALUES (1, '4242');
+    CREATE TABLE members (id int PRIMARY KEY, mail text);
+    INSERT INTO members VALUES (1, 'ann@example.com'), (2, 'bob@example.com'), (3, 'cy@example.com');
 """
 
 
@@ -32,6 +34,9 @@ def postgres(old_program):
             "UPDATE posts SET title = 'final'",
             "ALTER TABLE users RENAME cents TO amount; ALTER TABLE users DROP old; ALTER TABLE users ADD region text DEFAULT 'north'",
             "UPDATE users SET amount = 1, mood = 'sad' WHERE id = 1",
+            "DELETE FROM members WHERE id = 3",
+            "ALTER TABLE members RENAME id TO member_id",
+            "UPDATE members SET mail = 'ann@example.org' WHERE member_id = 1",
         )
         app.sql("WAIT FOR SINK totals_out")
         records = count_records(app, "app.public.users", "app.public.posts", "app.public.visits", "app.public.cards")
@@ -42,7 +47,7 @@ def postgres(old_program):
         app.upstream.sql("UPDATE users SET amount = 5000 WHERE id = 2", "UPDATE posts SET title = 'edited' WHERE id = 1", "INSERT INTO visits VALUES ('home', 1)")
         take_over(app)
 
-        app.expect_equal("posts", "visits")
+        app.expect_equal("posts", "visits", "members")
         expect_users(app, "amount")
         app.expect("SELECT * FROM cards", [(1, "****")])
         app.expect("SELECT * FROM rich", [(2,), (50,)])
@@ -51,13 +56,19 @@ def postgres(old_program):
 
         # These rows still have their values in records of 0.2.
         app.migrate("ALTER TABLE users RENAME amount TO balance", "UPDATE posts SET title = 'later'", "DELETE FROM visits WHERE page = 'help'", "DELETE FROM users WHERE id = 3")
-        app.expect_equal("posts", "visits")
+        app.expect_equal("posts", "visits", "members")
         expect_users(app, "balance")
 
         # A new table decodes all records of 0.2.
         app.sql("CREATE TABLE users_again FROM SOURCE app TABLE public.users", "CREATE TABLE posts_again FROM SOURCE app TABLE public.posts")
         app.expect("SELECT id, balance, region FROM users_again", app.upstream.sql("SELECT id, balance, region FROM users"))
         app.expect("SELECT * FROM posts_again", app.upstream.sql("SELECT * FROM posts"))
+
+        # The first records of this key have the earlier name of its column.
+        app.migrate("DELETE FROM members WHERE member_id = 1")
+        app.run("erase", "--topic", "app.public.members", "--key", '{"member_id":1}')
+        app.wait_for_rows("SELECT value FROM records('app.public.members') WHERE value LIKE '%ann@%'", [])
+        app.expect("SELECT * FROM members", [(2, "bob@example.com")])
 
 
 def expect_users(app, amount):

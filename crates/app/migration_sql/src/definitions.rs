@@ -51,10 +51,21 @@ pub(crate) fn convert(index: &Store) -> Result<Converted> {
         if definition.kind == DefinitionKind::Table {
             table_columns::convert(index, &mut definition, &old_text, &mut changes)?;
         }
-        changes.push(put(Space::Definitions, definition.name.as_bytes(), definition.encode()));
         converted.push(definition);
     }
-    Ok(Converted { catalog: catalog_of(converted), changes })
+
+    let catalog = catalog_of(converted.clone());
+    for mut definition in converted {
+        definition.text.extend(bound_options(&catalog, &definition.name));
+        changes.push(put(Space::Definitions, definition.name.as_bytes(), definition.encode()));
+    }
+    Ok(Converted { catalog, changes })
+}
+
+/// For a sink, the end of its text that says which columns and tables its options name.
+fn bound_options(catalog: &SqlCatalog, name: &str) -> Option<String> {
+    let sink = catalog.get(name).filter(|item| item.kind == DefinitionKind::Sink)?.sink().ok()?;
+    catalog.with_bound_options(sink, &[]).text().strip_prefix(&sink.text()).map(str::to_owned)
 }
 
 pub(crate) fn catalog_of(definitions: Vec<Definition>) -> SqlCatalog {

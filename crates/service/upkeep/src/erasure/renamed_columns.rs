@@ -65,11 +65,17 @@ pub(crate) fn key_fields(history: &SchemaHistory) -> Vec<ColumnField<'_>> {
 /// The keys `given` under each earlier set of names. A source that was created again has begun to use the names of that time.
 pub(crate) fn earlier_keys(history: &SchemaHistory, given: &[Bytes]) -> Vec<Selector> {
     let key = Vec::from_iter(history.current_columns().iter().filter(|column| history.key_field(column.id).is_some()));
-    let spellings = BTreeSet::from_iter(history.versions().map(|(version, _)| {
-        Vec::from_iter(
-            key.iter().filter_map(|column| Some((column.name.as_str(), history.name_in(version, column.id)?))),
-        )
-    }));
+    let mut spellings = BTreeSet::new();
+    for (version, _) in history.versions() {
+        // A version can have several names of a column, so each combination of them is a spelling.
+        let mut of_version = vec![Vec::new()];
+        for column in key.iter().filter(|column| history.name_in(version, column.id).is_some()) {
+            let fields = history.names_in(version, column.id).map(|field| [(column.name.as_str(), field)]);
+            let longer = fields.flat_map(|field| of_version.iter().map(move |start| [&start[..], &field].concat()));
+            of_version = longer.collect();
+        }
+        spellings.extend(of_version);
+    }
 
     let spelled = spellings.iter().flat_map(|names| given.iter().filter_map(|key| stored_key(names, key)));
     spelled.map(Selector::Key).collect()
