@@ -72,8 +72,7 @@ def application(old_program):
         expect_same_answers(migrated, continued)
         migrated.restart()
         expect_same_answers(migrated, continued)
-        # This view has its own copy of a table without a key.
-        assert re.findall(r'(?:view again view=|from its input relation=")(\w+)', migrated.log.read_text()[old_log_bytes:]) == ["pages"]
+        assert not re.findall(".*(?:view again|built again).*", migrated.log.read_text()[old_log_bytes:])
 
         expect_columns_to_have_ids(migrated)
         expect_deleted_stream_to_be_hidden(migrated)

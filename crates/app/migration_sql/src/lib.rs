@@ -50,7 +50,7 @@ impl SqlMigration for SqlEngine {
         convert().context(|| "convert the definitions")?;
 
         let shard = read_only_shard(&files).context(|| "read the converted checkpoint")?;
-        relations::convert(&shard, files.old_views, files.new_views, progress)
+        relations::convert(&shard, &files, progress)
     }
 }
 

@@ -6,14 +6,16 @@
 //!
 //! Files:
 //! - `old_store.rs`: reading a store of format 3.
-//! - `old_rows.rs`: its rows, and its retained changes.
+//! - `old_rows.rs`: its rows, and its retained changes. `old_versions.rs`: what it has for the key of a table.
 //! - `table.rs`, `view.rs`: what differs between the two kinds.
-//! - `invalid_records.rs`: the rows that a table has omitted.
+//! - `invalid_records.rs`: the rows that a table has omitted. `table_copy.rs`: the copy of a table in a view.
 
 mod invalid_records;
 mod old_rows;
 mod old_store;
+mod old_versions;
 mod table;
+mod table_copy;
 mod view;
 
 use std::fs;
@@ -22,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use daybook_handle::{DefinitionKind, ShardClient};
-use daybook_migration::{Context, MigrationError, Progress};
+use daybook_migration::{Context, MigrationError, Progress, SqlFiles};
 use daybook_sql_catalog::{Binding, SqlCatalog};
 use daybook_view::{OfflinePlans, OfflineRelation};
 
@@ -38,6 +40,8 @@ const FIRST_BUILD_FILE: &str = "first-build";
 struct Conversion<'a> {
     old: OldStore,
     new_dir: &'a Path,
+    /// Does not exist yet.
+    scratch: &'a Path,
     relation: &'a OfflineRelation,
     shard: &'a ShardClient,
     progress: &'a mut Progress,
@@ -52,8 +56,7 @@ enum Outcome {
 
 pub(crate) fn convert(
     shard: &ShardClient,
-    old_views: &Path,
-    new_views: &Path,
+    files: &SqlFiles<'_>,
     progress: &mut Progress,
 ) -> Result<(), MigrationError> {
     let catalog = Arc::new(SqlCatalog::new(shard.definitions()));
@@ -66,8 +69,8 @@ pub(crate) fn convert(
             _ => continue,
         };
         let relation = plans.plan(&item);
-        let old_dir = old_views.join(binding.state().unwrap_or_default());
-        let new_dir = new_views.join(binding.state().unwrap_or_default());
+        let [old_dir, new_dir, scratch] =
+            [files.old_views, files.new_views, files.scratch].map(|dir| dir.join(binding.state().unwrap_or_default()));
         let failed = || format!("convert {}", old_dir.display());
 
         // A relation that runs on other members has no directory here.
@@ -76,7 +79,8 @@ pub(crate) fn convert(
             let outcome = match &relation {
                 Ok(relation) => {
                     let old = OldStore::open(&old_dir).context(failed)?;
-                    let conversion = Conversion { old, new_dir: &new_dir, relation, shard, progress };
+                    let conversion =
+                        Conversion { old, new_dir: &new_dir, scratch: &scratch, relation, shard, progress };
                     conversion.run(item.is_stored_table()).context(failed)?
                 }
                 Err(error) => Outcome::Unfit(format!("its query can't be planned: {error}")),

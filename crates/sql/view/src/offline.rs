@@ -15,7 +15,7 @@ use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_kv::{Tables, TablesBatch};
 use daybook_query::{QueryContext, SqlError};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
-use daybook_table::{LastRecords, RecordsByPartition, RecordsWithoutRows, Relation};
+use daybook_table::{LastRecords, RecordsByPartition, RecordsWithoutRows, Relation, TableDefinition};
 use daybook_types::{Lsn, TopicId};
 
 use crate::change_history::{Change, encode_change};
@@ -106,6 +106,15 @@ impl OfflineRelation {
     /// Whether its query calls `events`.
     pub fn reads_events(&self) -> bool {
         self.compiled.inputs.iter().any(|input| matches!(**input, Relation::Events { .. }))
+    }
+
+    /// The tables of which a view stores the last row of each key itself.
+    pub fn copied_tables(&self) -> Vec<&TableDefinition> {
+        let tables = self.compiled.inputs.iter().filter_map(|input| match &**input {
+            Relation::Table { definition, .. } => Some(definition),
+            _ => None,
+        });
+        tables.filter(|table| table.is_keyed()).collect()
     }
 
     /// Whether a new build would give the rows of its stored state, because all of its input is certainly available.

@@ -2,15 +2,14 @@
 //!
 //! Format 3 has the whole last record of each key, so the current decoder makes the rows again from those records. The
 //! log is not needed. The new rows are then compared with the old ones. If they are equal, the table keeps its retained
-//! changes, and its views and sinks continue. They can differ, for example because Daybook 0.2 has omitted a row with a
-//! value that does not fit. Its readers then load the table again.
+//! changes, and its views and sinks continue. Otherwise its readers load the table again.
 //!
-//! A *version* of a key is its last record or its deletion in one partition. The old store has the deletions under keys
-//! that cannot be converted. They are needed only to hide older records, so those records are omitted instead.
+//! The old store has the deletions under keys that cannot be converted. They are needed only to hide older records of
+//! other partitions, so those records are omitted instead.
 
 use bytes::Bytes;
 use datafusion::arrow::row::{RowConverter, SortField};
-use daybook_dataflow::{ZBatch, varint};
+use daybook_dataflow::ZBatch;
 use daybook_record::Record;
 use daybook_table::{RecordsByPartition, TableDefinition};
 use daybook_types::codec::{DecodeError, Reader, decode};
@@ -21,13 +20,12 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::invalid_records::{COUNTS, COUNTS_KEY, InvalidRecords};
 use super::old_rows::OldRows;
 use super::old_store::{META, OldStore, TableWriter};
+use super::old_versions::versions_of;
 use super::{Conversion, Outcome};
 use crate::Result;
 
 const BATCH_KEYS_MAX: usize = 8192;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Begins a key that was replaced by its hash. The value then begins with the key.
-const HASHED_KEY: [u8; 2] = [0xff; 2];
 /// In place of the length of a key, a value or a header.
 const NULL: u32 = u32::MAX;
 
@@ -37,7 +35,7 @@ struct Checksum {
     sum: u128,
 }
 
-pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress }: Conversion<'_>) -> Result<Outcome> {
+pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress, .. }: Conversion<'_>) -> Result<Outcome> {
     let mut new = relation.writer(new_dir, shard)?;
     let has_checkpoint = old.copy_meta(new.tables())?;
     let Some(identity) = old.get(META, b"table")?.filter(|_| has_checkpoint) else {
@@ -59,10 +57,10 @@ pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress }: Co
     let mut has_deletions = false;
     for entry in old.scan("last records") {
         let (key, value) = entry?;
-        let versions = versions_of(&key, &value).ok_or(DecodeError::Malformed)?;
-        has_deletions |= versions.contains(&None);
-        for stored in versions.into_iter().rev().map_while(|version| version) {
-            add_records(value.slice_ref(stored), &mut records)?;
+        let (_, versions) = versions_of(&key, &value).ok_or(DecodeError::Malformed)?;
+        has_deletions |= versions.iter().any(|version| version.row.is_none());
+        for stored in versions.into_iter().rev().map_while(|version| version.row) {
+            add_records(stored.into(), &mut records)?;
         }
 
         keys += 1;
@@ -94,22 +92,6 @@ pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress }: Co
     new.identify_table(topic, erased, if old_rows.is_some() { history } else { history.wrapping_add(1).max(1) })?;
     new.finish(new_dir, old_rows.is_some())?;
     Ok(Outcome::Converted)
-}
-
-/// Decodes the last change of a key in each partition: its records, or `None` for a deletion. The last one determines
-/// the row.
-fn versions_of<'a>(stored_key: &[u8], mut value: &'a [u8]) -> Option<Vec<Option<&'a [u8]>>> {
-    let from = &mut value;
-    if stored_key.starts_with(&HASHED_KEY) {
-        varint::take_bytes(from)?;
-    }
-
-    let mut versions = Vec::new();
-    while !from.is_empty() {
-        let _partition_offset_and_time = [varint::take_i64(from)?, varint::take_i64(from)?, varint::take_i64(from)?];
-        versions.push(if varint::take_unsigned(from)? == 1 { Some(varint::take_bytes(from)?) } else { None });
-    }
-    Some(versions)
 }
 
 /// Adds the last record of a key in one partition, and the earlier ones with values that it omits.

@@ -13,7 +13,7 @@ use daybook_view::StateWriter;
 
 use super::old_rows::OldRows;
 use super::old_store::{META, OldStore, TableWriter};
-use super::{Conversion, Outcome};
+use super::{Conversion, Outcome, table_copy};
 use crate::Result;
 
 const FAILING: &str = "failing";
@@ -23,14 +23,23 @@ const FAILING_COUNTS: &[u8] = &[0];
 /// For each LSN at which failures began, their reason, and `None` for each at which they ended.
 type OldPeriods = BTreeMap<Lsn, Option<String>>;
 
-pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress }: Conversion<'_>) -> Result<Outcome> {
+pub(super) fn convert(
+    Conversion { old, new_dir, scratch, relation, shard, progress }: Conversion<'_>,
+) -> Result<Outcome> {
     let mut new = relation.writer(new_dir, shard)?;
     if !old.copy_meta(new.tables())? {
         return Ok(Outcome::Unfit("its checkpoint is missing".to_owned()));
     }
-    if old.table_names().any(|name| name.ends_with("/deletions")) {
-        return Ok(Outcome::Unfit("it has its own copy of a table, whose keys are encoded differently".to_owned()));
-    }
+
+    // Only an operator with a copy of a table has deletions.
+    let copying = Vec::from_iter(old.table_names().filter_map(|name| name.strip_suffix("/deletions")));
+    let copy = match (&copying[..], &relation.copied_tables()[..]) {
+        ([], _) => None,
+        ([operator], [table]) if table_copy::is_convertible(table) => Some((format!("{operator}/rows"), *table)),
+        _ => {
+            return Ok(Outcome::Unfit("it has its own copies of tables, whose keys are encoded differently".to_owned()));
+        }
+    };
 
     old.copy("dataflow", new.tables(), progress)?;
     if !new.fits_operators()? {
@@ -38,7 +47,12 @@ pub(super) fn convert(Conversion { old, new_dir, relation, shard, progress }: Co
     }
     let is_unchanged =
         |name: &&str| name.starts_with("op") || name.starts_with("consumed ") || [FAILING, "outbox"].contains(name);
-    old.table_names().filter(is_unchanged).try_for_each(|name| old.copy(name, new.tables(), progress))?;
+    for name in old.table_names().filter(is_unchanged) {
+        match copy.as_ref().filter(|(rows, _)| rows == name) {
+            Some((_, table)) => table_copy::convert((&old, new.tables()), name, table, scratch, progress)?,
+            None => old.copy(name, new.tables(), progress)?,
+        }
+    }
     if let Some(summary) = old.get(META, b"outbox")? {
         TableWriter::put_one(new.tables(), META, b"outbox", summary)?;
     }
