@@ -74,6 +74,7 @@ class Application(Daybook):
             "security.jwt_issuer": self.issuer.name,
             "security.jwt_audience": AUDIENCE,
             "security.jwt_groups_claim": "roles",
+            "security.jwt_roles": "*",
         } | dict(settings)
         super().__init__(self.directory / "data", {key: value for key, value in settings.items() if value is not None}, **more)
 

@@ -23,9 +23,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn start(settings: &Settings, shard: &ShardHandle) -> anyhow::Result<Access> {
     let access = Access::new(shard.clone(), options(settings)?);
     create_first_administrator(settings, &access).await?;
-    if settings.security.jwt_groups_claim.is_some() && settings.security.jwt_roles.as_deref() == Some("*") {
-        tracing::warn!("the issuer of security.jwks may give every role; list its roles in security.jwt_roles");
-    }
     match exposed_listener(settings) {
         // Clients have a way to sign in: a stored user, a JWT issuer, or an administrator named in the settings.
         _ if access.has_identities() => {}

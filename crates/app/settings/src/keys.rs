@@ -456,8 +456,9 @@ settings! {
         /// Claim that lists the groups of the user, such as groups or realm_access.roles. For each group, the user gets the
         /// rights of the role with the same name. If empty, groups are ignored.
         jwt_groups_claim: Option<String> = "";
-        /// Roles that those groups can give, separated by commas. A name that ends with * is a prefix.
-        jwt_roles: Option<String> = "*";
+        /// Roles that those groups can give, separated by commas. A name that ends with * is a prefix. Required with
+        /// security.jwt_groups_claim.
+        jwt_roles: Option<String> = "";
         /// Whether a token signs in as the user that it names, even an administrator. If not, its holder is an end user.
         jwt_stored_users: bool = "false";
     }

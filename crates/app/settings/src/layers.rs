@@ -226,6 +226,10 @@ fn check_together(settings: &Settings, errors: &mut Vec<SettingsError>) {
         let problem = "would accept tokens for other services; set security.jwt_issuer and security.jwt_audience";
         conflict("security.jwks", problem.to_owned());
     }
+    if security.jwks.is_some() && security.jwt_groups_claim.is_some() && security.jwt_roles.is_none() {
+        let problem = "needs security.jwt_roles, which lists the roles that this issuer may give";
+        return conflict("security.jwt_groups_claim", problem.to_owned());
+    }
     if security.admin_password.is_some() && security.admin_password_file.is_some() {
         conflict("security.admin_password_file", "is set together with security.admin_password; remove one".to_owned());
     }

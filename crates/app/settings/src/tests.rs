@@ -55,6 +55,18 @@ fn the_section_of_an_issuer_is_checked_and_flags_override_it() {
     }
 }
 
+const DEFAULT_ISSUER: &str = "[security]\njwt_issuer = 'shop'\njwt_audience = 'daybook'\n";
+
+#[test]
+fn an_issuer_whose_groups_are_read_needs_a_list_of_roles() {
+    let with_groups = format!("{DEFAULT_ISSUER}jwks = 'keys'\njwt_groups_claim = 'groups'\n");
+    let found = message(with_file(&with_groups).resolve_settings());
+    assert!(found.contains("needs security.jwt_roles"), "{found}");
+
+    let listed = with_file(&format!("{with_groups}jwt_roles = 'customers'")).resolve_settings().unwrap();
+    assert_eq!(listed.security.jwt_roles.as_deref(), Some("customers"));
+}
+
 #[test]
 fn every_default_is_accepted_by_its_own_key_in_its_normal_form() {
     for key in Settings::keys() {
