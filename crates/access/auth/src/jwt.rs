@@ -13,7 +13,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Header, Validation};
 use parking_lot::RwLock;
-use reqwest::redirect::Policy;
+use reqwest::redirect::{Action, Attempt, Policy};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
@@ -25,6 +25,7 @@ use crate::{SignInError, TokenUsers};
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 const JWKS_BYTES_MAX: u64 = 1024 * 1024;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const REDIRECTS_MAX: usize = 10;
 const KEYS_AGE_MAX: Duration = Duration::from_secs(300);
 /// Limits the requests that clients can cause at the issuer.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -34,7 +35,7 @@ const CLOCK_SKEW_SECONDS: u64 = 30;
 /// Which tokens of one issuer are accepted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JwtOptions {
-    /// A path, or a URL that starts with `https://` or `http://`.
+    /// A path, or a URL that starts with `https://`. On loopback, it can also start with `http://`.
     pub jwks: String,
     pub issuer: String,
     pub audience: String,
@@ -211,14 +212,21 @@ impl JwtFault {
     }
 }
 
-/// The request contains no secret, so it follows redirects, except from HTTPS to HTTP.
+/// The request contains no secret, so it follows redirects. But the keys must not cross the network without TLS.
 fn fetch(url: &str) -> Result<Vec<u8>, RequestError> {
-    let client = http::client_builder(&ClientTls::of_system())
-        .redirect(Policy::default())
-        .https_only(url.starts_with("https://"))
-        .timeout(FETCH_TIMEOUT)
-        .build()?;
-    blocking::wait(http::fetch(client.get(url), JWKS_BYTES_MAX as usize))
+    let builder = http::client_builder(&ClientTls::of_system()).timeout(FETCH_TIMEOUT);
+    let builder = if url.starts_with("https://") {
+        builder.redirect(Policy::limited(REDIRECTS_MAX)).https_only(true)
+    } else {
+        builder.redirect(Policy::custom(redirect_from_loopback)).no_proxy()
+    };
+    blocking::wait(http::fetch(builder.build()?.get(url), JWKS_BYTES_MAX as usize))
+}
+
+fn redirect_from_loopback(attempt: Attempt<'_>) -> Action {
+    let has_same_host = attempt.previous().first().is_some_and(|first| first.host_str() == attempt.url().host_str());
+    let is_protected = has_same_host || attempt.url().scheme() == "https";
+    if is_protected && attempt.previous().len() <= REDIRECTS_MAX { attempt.follow() } else { attempt.stop() }
 }
 
 /// Skips encryption keys, and symmetric keys, with which every reader of the JWKS could sign.

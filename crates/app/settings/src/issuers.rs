@@ -4,6 +4,7 @@
 //! collected and validated here instead.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use crate::{SettingValue, SettingsError, Source};
 
@@ -11,6 +12,9 @@ const OPTIONS: [&str; 8] =
     ["jwks", "issuer", "audience", "scope", "user_claim", "groups_claim", "roles", "stored_users"];
 /// The names of the issuers in the sections `[security]` and `[oidc]`.
 const RESERVED_NAMES: [&str; 2] = ["jwt", "oidc"];
+/// The end of the message for [`is_unprotected_url`].
+pub(crate) const UNPROTECTED_KEYS: &str =
+    "uses http beyond loopback, where an attacker could replace the keys; use an https URL or a file";
 
 /// The fields mean the same as `security.jwks` and the keys that begin with `security.jwt_`.
 #[derive(Clone, Debug)]
@@ -85,6 +89,9 @@ fn read(section: &IssuerSection) -> Result<IssuerSettings, String> {
     if optional("groups_claim").is_some() != optional("roles").is_some() {
         return Err("needs both groups_claim and roles, which lists the roles that this issuer may give".to_owned());
     }
+    if optional("jwks").is_some_and(|jwks| is_unprotected_url(&jwks)) {
+        return Err(format!("has a URL in jwks that {UNPROTECTED_KEYS}"));
+    }
     let stored_users = optional("stored_users").map_or(Some(false), |text| <bool as SettingValue>::read(&text));
 
     Ok(IssuerSettings {
@@ -98,4 +105,16 @@ fn read(section: &IssuerSection) -> Result<IssuerSettings, String> {
         roles: optional("roles"),
         stored_users: stored_users.ok_or("needs true or false in stored_users")?,
     })
+}
+
+/// Whether `jwks` is a URL without TLS for another machine. Names are not looked up, because their addresses can change.
+pub(crate) fn is_unprotected_url(jwks: &str) -> bool {
+    let Some(rest) = jwks.strip_prefix("http://") else { return false };
+    // In an HTTP URL, a backslash also ends the host.
+    let authority = rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
+    let address = authority.rsplit('@').next().unwrap_or_default();
+    let host = address.rsplit_once(':').filter(|_| !address.ends_with(']')).map_or(address, |(host, _)| host);
+
+    let number = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    !host.eq_ignore_ascii_case("localhost") && !number.is_ok_and(|number| number.to_canonical().is_loopback())
 }

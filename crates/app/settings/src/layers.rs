@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::SettingsError;
 use crate::file::{self, Form};
-use crate::issuers::{IssuerOption, IssuerSections};
+use crate::issuers::{IssuerOption, IssuerSections, UNPROTECTED_KEYS, is_unprotected_url};
 use crate::key::{ENVIRONMENT_PREFIX, Entry, KeyInfo, Source};
 use crate::keys::{KEYS, Settings};
 use crate::kubernetes::is_service_link;
@@ -225,6 +225,9 @@ fn check_together(settings: &Settings, errors: &mut Vec<SettingsError>) {
     if security.jwks.is_some() && (security.jwt_issuer.is_none() || security.jwt_audience.is_none()) {
         let problem = "would accept tokens for other services; set security.jwt_issuer and security.jwt_audience";
         conflict("security.jwks", problem.to_owned());
+    }
+    if security.jwks.as_deref().is_some_and(is_unprotected_url) {
+        return conflict("security.jwks", UNPROTECTED_KEYS.to_owned());
     }
     if security.jwks.is_some() && security.jwt_groups_claim.is_some() && security.jwt_roles.is_none() {
         let problem = "needs security.jwt_roles, which lists the roles that this issuer may give";

@@ -68,6 +68,28 @@ fn an_issuer_whose_groups_are_read_needs_a_list_of_roles() {
 }
 
 #[test]
+fn keys_are_read_over_http_only_from_loopback() {
+    for start in [DEFAULT_ISSUER, "[issuer.shop]\nissuer = 'shop'\naudience = 'daybook'\n"] {
+        let resolve = |jwks: &str| with_file(&format!("{start}jwks = '{jwks}'")).resolve_settings();
+        for jwks in
+            ["https://login.example", "http://localhost:80/a", "http://127.0.0.2", "http://[::1]", "http://[::1]:8/a"]
+        {
+            resolve(jwks).unwrap();
+        }
+        for jwks in [
+            "http://login.example/keys",
+            "http://192.0.2.1:8080",
+            "http://localhost.example/",
+            "http://localhost:80@login.example/",
+            r"http://login.example\@localhost/",
+            "http://login.example?@localhost",
+        ] {
+            assert!(message(resolve(jwks)).contains("http beyond loopback"), "{jwks}");
+        }
+    }
+}
+
+#[test]
 fn every_default_is_accepted_by_its_own_key_in_its_normal_form() {
     for key in Settings::keys() {
         assert_eq!((key.normalise)(key.default).as_deref(), Some(key.default), "{}", key.name);
