@@ -33,7 +33,7 @@ use crate::password::PasswordChecks;
 use crate::token_users::{TokenUsers, is_qualified};
 
 /// The name of a client that has not signed in, as in Kafka.
-const ANONYMOUS: &str = "ANONYMOUS";
+pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
 pub(crate) const USER_NAME_BYTES_MAX: usize = 255;
 
 /// Signs clients in. Clones are cheap.
@@ -328,6 +328,13 @@ pub(crate) fn is_user_name(name: &str) -> bool {
         && !name.contains(char::is_control)
         && name != "*"
         && name != ANONYMOUS
+}
+
+/// Whether SQL reads `name` as a keyword in the place of a user or a role. A `GRANT` that was meant for a user with this
+/// name would then give the right to others.
+pub(crate) fn is_reserved_word(name: &str) -> bool {
+    let words = [ANONYMOUS, "public", "none", "current_user", "current_role", "session_user"];
+    words.iter().any(|word| name.eq_ignore_ascii_case(word))
 }
 
 pub(crate) fn random<const N: usize>() -> [u8; N] {

@@ -10,6 +10,8 @@
 //! `has_identities` is false until there is a user or another way to sign in. A *verifier* is the salted SCRAM hash
 //! that is stored instead of a password.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use daybook_command::{
     AccessRefusal, Acl, AlterAcls, AlterMembers, CreateRole, DeleteRole, DeleteUser, Operation, Proposable,
@@ -17,7 +19,7 @@ use daybook_command::{
 };
 use thiserror::Error;
 
-use crate::access::{USER_NAME_BYTES_MAX, is_user_name, random};
+use crate::access::{USER_NAME_BYTES_MAX, is_reserved_word, is_user_name, random};
 use crate::audit::{AuditEvent, AuditResult};
 use crate::token_users::is_qualified;
 use crate::{Denied, Identity, Resource, SCRAM_ITERATIONS};
@@ -58,6 +60,10 @@ impl Identity {
             self.authorize_administrator("creating an administrator")?;
         }
         validate(&put)?;
+        // An earlier release has accepted such names, and these users must still be able to change their passwords.
+        if self.access().state().user(&put.name).is_none() {
+            check_not_reserved(&put.name)?;
+        }
         if !self.access().has_identities() && (put.administrator != Some(true) || !self.origin().address.is_loopback())
         {
             return Err(ChangeError::FirstUser);
@@ -89,12 +95,11 @@ impl Identity {
     pub async fn create_role(&self, name: &str) -> Result<(), ChangeError> {
         self.authorize_role_change().await?;
         check_not_qualified(name)?;
-        let is_reserved = ["public", "none"].iter().any(|word| name.eq_ignore_ascii_case(word));
-        if is_reserved || !is_user_name(name) || self.access().0.options.administrators.iter().any(|each| each == name)
-        {
+        check_not_reserved(name)?;
+        if !is_user_name(name) || self.access().0.options.administrators.iter().any(|each| each == name) {
             let reason = format!(
-                "a role name must have 1 to {USER_NAME_BYTES_MAX} bytes without control characters, and cannot be *, \
-                 ANONYMOUS, public, none or a name in security.administrators"
+                "a role name must have 1 to {USER_NAME_BYTES_MAX} bytes without control characters, and cannot be * \
+                 or a name in security.administrators"
             );
             return Err(AccessRefusal::Invalid { reason }.into());
         }
@@ -160,6 +165,14 @@ impl Identity {
             return Err(AccessRefusal::Invalid { reason }.into());
         }
 
+        // A `REVOKE` of one operation replaces a stored rule by rules with the same names for the other operations.
+        let replaced = BTreeSet::from_iter(remove.iter().filter(|acl| acl.operation == Operation::All));
+        for acl in &create {
+            if !replaced.contains(&Acl { operation: Operation::All, ..acl.clone() }) {
+                self.access().check_new_rule(acl)?;
+            }
+        }
+
         let changes = remove.iter().map(|acl| ("delete_acl", acl)).chain(create.iter().map(|acl| ("create_acl", acl)));
         let mut events = Vec::new();
         let mut bytes = 0;
@@ -218,6 +231,14 @@ fn check_not_qualified(name: &str) -> Result<(), AccessRefusal> {
     if is_qualified(name) {
         let reason = "names of the form ISSUER::SUBJECT belong to the holders of tokens; choose a name without ::";
         return Err(AccessRefusal::Invalid { reason: reason.to_owned() });
+    }
+    Ok(())
+}
+
+fn check_not_reserved(name: &str) -> Result<(), AccessRefusal> {
+    if is_reserved_word(name) {
+        let reason = format!("{name:?} has a special meaning in GRANT and SET ROLE; choose another name");
+        return Err(AccessRefusal::Invalid { reason });
     }
     Ok(())
 }

@@ -151,7 +151,7 @@ impl Acl {
         format!("User:{user}")
     }
 
-    /// Refuses a rule that could never match, because a denial that silently has no effect is dangerous.
+    /// Refuses a malformed rule. A new rule must also pass `Access::check_new_rule`.
     pub fn validate(&self) -> Result<(), AccessRefusal> {
         let reason = if [&self.name, &self.principal, &self.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             format!("a name in a rule may have at most {TEXT_BYTES_MAX} bytes")

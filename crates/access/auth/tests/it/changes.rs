@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use daybook_auth::{Access, AccessOptions, Acl, ChangeError, Operation, Permission, PutUser, Resource, SignInError};
+use daybook_command::{AlterAcls, PatternType};
 use daybook_test_shard::TestShard;
 
 use crate::harness::{FROM, bob, new_password, secured};
@@ -92,4 +93,54 @@ async fn a_decision_is_not_reused_for_other_rules_or_operations() {
             assert!(!bob.allows(asked, Resource::group("t")) && !bob.allows(asked, Resource::topic("u")));
         }
     }
+}
+
+#[tokio::test]
+async fn a_rule_that_can_match_nothing_is_refused() {
+    let (shard, access) = secured(AccessOptions::default()).await;
+    let admin = access.internal();
+    let deny = |resource: Resource<'_>, user: &str| Acl {
+        permission: Permission::Deny,
+        ..resource.allow(user, Operation::Read)
+    };
+    let prefix = |name: &str| Acl { pattern: PatternType::Prefixed, ..deny(Resource::topic(name), "bob") };
+
+    for rule in [
+        Resource::topic("sal*").allow("bob", Operation::Read),
+        deny(Resource::topic("sal*"), "bob"),
+        deny(Resource::topic("a,b"), "bob"),
+        deny(Resource::view("sal*"), "bob"),
+        deny(Resource::category("sal*"), "bob"),
+        deny(Resource::group("sal*"), "bob"),
+        deny(Resource::topic("t"), "PUBLIC"),
+        deny(Resource::topic("t"), "anonymous"),
+        prefix("*"),
+        prefix("sal "),
+    ] {
+        assert!(matches!(admin.create_acls(vec![rule.clone()]).await, Err(ChangeError::Refused(_))), "{rule}");
+    }
+    let unusual_group = Resource::group("a *").allow("CN=bob", Operation::Read);
+    let accepted = vec![deny(Resource::topic("*"), "*"), deny(Resource::topic("t"), "ANONYMOUS"), prefix(".")];
+    admin.create_acls([accepted, vec![unusual_group]].concat()).await.unwrap();
+
+    // The log can have such a rule from an earlier release.
+    let stored = deny(Resource::topic("sal*"), "bob");
+    let create = AlterAcls { remove: vec![], create: vec![stored.clone()] };
+    shard.handle().propose(create).await.unwrap().unwrap();
+    admin.delete_acls(vec![stored.clone()]).await.unwrap();
+    assert!(!access.state().acl_index().contains(&stored));
+}
+
+#[tokio::test]
+async fn a_keyword_of_grant_is_not_the_name_of_a_new_user_or_role() {
+    let (shard, access) = secured(AccessOptions::default()).await;
+    let admin = access.internal();
+    for name in ["public", "PUBLIC", "none", "anonymous", "current_user", "session_user"] {
+        assert!(admin.put_user(PutUser::new(name)).await.is_err() && admin.create_role(name).await.is_err(), "{name}");
+    }
+
+    // The log can have such a user from an earlier release.
+    shard.handle().propose(PutUser::new("public")).await.unwrap().unwrap();
+    admin.put_user(new_password("public")).await.unwrap();
+    admin.delete_user("public").await.unwrap();
 }

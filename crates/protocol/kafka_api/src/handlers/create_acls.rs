@@ -13,7 +13,8 @@ use crate::wire::messages::{CreateAclsRequest, CreateAclsResponse};
 
 pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = caller.authorize(Operation::Alter, Resource::CLUSTER).and(acl::check_enabled(broker));
-    let plans: Vec<_> = request.creations.iter().map(|asked| allowed.clone().and_then(|()| plan(asked))).collect();
+    let plans: Vec<_> =
+        request.creations.iter().map(|asked| allowed.clone().and_then(|()| plan(caller, asked))).collect();
     let valid: Vec<Acl> = plans.iter().flatten().cloned().collect();
     let created =
         if valid.is_empty() { Ok(()) } else { caller.identity.create_acls(valid).await.map_err(Refusal::from) };
@@ -24,7 +25,7 @@ pub(super) async fn handle(broker: &Broker, caller: &Caller, request: CreateAcls
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-fn plan(asked: &AclCreation) -> Result<Acl, Refusal> {
+fn plan(caller: &Caller, asked: &AclCreation) -> Result<Acl, Refusal> {
     let acl = Acl {
         resource_type: acl::resource_type(asked.resource_type)?,
         pattern: acl::pattern(asked.resource_pattern_type)?,
@@ -34,7 +35,8 @@ fn plan(asked: &AclCreation) -> Result<Acl, Refusal> {
         operation: acl::operation(asked.operation)?,
         permission: acl::permission(asked.permission_type)?,
     };
-    acl.validate().map_err(|refusal| Refusal::new(ErrorCode::InvalidRequest, refusal.to_string()))?;
+    let checked = caller.identity.access().check_new_rule(&acl);
+    checked.map_err(|refusal| Refusal::new(ErrorCode::InvalidRequest, refusal.to_string()))?;
     Ok(acl)
 }
 

@@ -54,8 +54,9 @@ impl Dump<'_> {
         rules.sort_by_key(|rule| (rule.permission, *rule));
 
         for rule in rules {
-            // `CREATE ACL` refuses a name that looks like a pattern but matches nothing, which would stop the restore.
-            if self.session.shared.access.resolve_rule(rule.clone()).is_ok() {
+            // `CREATE ACL` refuses a rule that matches nothing, which would stop the restore.
+            let checks = &self.session.shared.access;
+            if checks.check_new_rule(rule).is_ok() && checks.resolve_rule(rule.clone()).is_ok() {
                 self.statement(&rule_text(rule));
             } else {
                 self.comment(&format!("This rule is omitted, because it matches nothing: {rule}"));
