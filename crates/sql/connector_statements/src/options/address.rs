@@ -23,6 +23,8 @@ pub(crate) struct Address {
     pub shown: String,
     /// The parts that a message of a library or a server can quote, each with its replacement.
     pub hidden_parts: Vec<(String, String)>,
+    /// Those of the hidden parts that are passwords.
+    pub passwords: Vec<String>,
     /// Whether it has a password, or a hidden part whose meaning only the server knows.
     pub can_be_secret: bool,
     /// Like `can_be_secret`, but false if the hidden parts only name a user, a database or a directory.
@@ -68,6 +70,7 @@ impl Address {
         let is_complete = !has_password && connection.is_empty();
         Self {
             shown: shown_url("postgresql", &Vec::from_iter(hosts).join(","), is_complete),
+            passwords: Vec::from_iter(password.clone()),
             hidden_parts: Vec::from_iter(password.map(|password| (password, HIDDEN.to_owned()))),
             can_be_secret: has_password,
             needs_encryption: has_password,
@@ -90,6 +93,7 @@ impl Address {
             let url = Self::of_url(text, false).unwrap_or_else(Self::unreadable);
             all.hidden_parts.push((text.trim().to_owned(), url.shown.clone()));
             all.hidden_parts.extend(url.hidden_parts);
+            all.passwords.extend(url.passwords);
             all.can_be_secret |= url.can_be_secret;
             all.needs_encryption |= url.needs_encryption;
             shown.push(url.shown);
@@ -122,7 +126,8 @@ impl Address {
         let (user, password) = if is_http && password.is_empty() { ("", user) } else { (user, password) };
 
         let decoded = percent_decode_str(password).decode_utf8_lossy();
-        let mut hidden_parts = Vec::from([password, &*decoded].map(|part| (part.to_owned(), HIDDEN.to_owned())));
+        let passwords = vec![password.to_owned(), decoded.into_owned()];
+        let mut hidden_parts = Vec::from_iter(passwords.iter().map(|part| (part.clone(), HIDDEN.to_owned())));
         if is_http {
             hidden_parts.push((path.trim_end_matches('/').to_owned(), format!("/{HIDDEN}")));
             hidden_parts.push((query.get(1..).unwrap_or_default().to_owned(), HIDDEN.to_owned()));
@@ -140,7 +145,14 @@ impl Address {
         let has_secret_parameter = has_secret_word(&query.to_ascii_lowercase());
         let needs_encryption = has_password || has_secret_parameter || shown != hosts || (is_http && !is_complete);
         let shown = shown_url(scheme, &shown, is_complete);
-        Some(Self { shown, hidden_parts, can_be_secret: !is_complete, needs_encryption, without_credentials })
+        Some(Self {
+            shown,
+            hidden_parts,
+            passwords,
+            can_be_secret: !is_complete,
+            needs_encryption,
+            without_credentials,
+        })
     }
 
     fn unreadable() -> Self {

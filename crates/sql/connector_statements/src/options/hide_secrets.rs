@@ -19,6 +19,9 @@ use crate::options::encrypt_secrets::{is_encrypted, readable_part};
 use crate::options::{PostgresConnection, SecretReference};
 
 pub(crate) const HIDDEN: &str = "****";
+/// Replaces a whole message that contains a password.
+pub(crate) const WITHHELD: &str = "the text of this error is withheld, because it contains a password or another secret \
+    of the connection; see the log of the other system, or choose a password that is not also a name or a word";
 /// The whole value is a secret if the name of the option contains one of these.
 const SECRET_WORDS: [&str; 9] =
     ["password", "secret", "token", "credential", "authorization", "api_key", "account_key", "tls_key", "headers"];
@@ -87,6 +90,19 @@ pub(crate) fn hidden_parts(name: &str, value: &str) -> Vec<(String, String)> {
     parts.extend(Address::of(name, value).into_iter().flat_map(|address| address.hidden_parts));
     parts.retain(|(part, shown)| !part.is_empty() && part != shown);
     parts
+}
+
+/// Those of the [`hidden_parts`] that are passwords, tokens or keys.
+pub(crate) fn passwords(name: &str, value: &str) -> Vec<String> {
+    if is_secret(name) {
+        return vec![value.to_owned()];
+    }
+    Address::of(name, value).map(|address| address.passwords).unwrap_or_default()
+}
+
+/// Whether [`replace_secret`] finds `secret` in a message. That can already contain [`WITHHELD`], whose words do not count.
+pub(crate) fn contains_secret(message: &str, secret: &str) -> bool {
+    message.split(WITHHELD).any(|part| replace_secret(part, secret, "") != part)
 }
 
 /// Replaces `secret` by `shown` in a message, except where it is only a part of a longer name.

@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 
 use daybook_text::{SqlError, sqlstate};
 
+use crate::options::hide_secrets::WITHHELD;
 use crate::options::{ConnectorOptions, ConnectorPolicy, has_stored_secret, shown_option, without_credentials};
 
 fn resolve(policy: &ConnectorPolicy, options: &[(&str, &str)]) -> Result<ConnectorOptions, SqlError> {
@@ -85,23 +86,33 @@ fn messages_have_no_hidden_part_of_an_address() {
     let url = "https://ann:a%20b@host/hooks/sesame?key=1";
     let options = resolve(&ConnectorPolicy::default(), &[("url", url), ("connection", "host=h password=pw")]).unwrap();
     assert_eq!(
-        options.redact(&format!("{url}: 404 for /hooks/sesame/x?key=1, a b, pw")),
-        "https://host/****: 404 for /****/x?****, ****, ****"
+        options.redact(&format!("{url}: 404 for /hooks/sesame/x?key=1")),
+        "https://host/****: 404 for /****/x?****"
     );
+    for password in ["a%20b", "a b", "pw"] {
+        assert_eq!(options.redact(&format!("database \"{password}\" does not exist")), WITHHELD);
+    }
 }
 
 #[test]
-fn a_name_that_contains_a_short_password_does_not_reveal_it() {
-    for (password, message, shown) in [
-        ("r", "public.orders_04: 'r' is wrong", "public.orders_04: '****' is wrong"),
-        ("shop", "shop.public.orders, app.shop, shop_2", "shop.public.orders, app.shop, shop_2"),
-        ("shop", "shop ann:shop@db password=shop. Not shop.", "**** ann:****@db password=****. Not ****."),
-        ("shop", r"ann%3Ashop%40db AUTH\nshop", r"ann%3A****%40db AUTH\n****"),
-        ("a-b", "xa-by", "x****y"),
-        ("0123456789abcdef", "bot0123456789abcdef.json", "bot****.json"),
+fn a_message_does_not_show_where_it_has_a_password() {
+    let redact = |password: &str, message: &str| {
+        resolve(&ConnectorPolicy::default(), &[("password", password)]).unwrap().redact(message)
+    };
+    for (password, message) in [
+        ("r", "public.orders_04: 'r' is wrong"),
+        ("shop", "database \"shop\" does not exist"),
+        ("shop", "ann%3Ashop%40db"),
+        ("shop", r"AUTH\nshop"),
+        ("a-b", "xa-by"),
+        ("0123456789abcdef", "bot0123456789abcdef.json"),
     ] {
-        let options = resolve(&ConnectorPolicy::default(), &[("password", password)]).unwrap();
-        assert_eq!(options.redact(message), shown);
+        assert_eq!(redact(password, message), WITHHELD, "{message}");
+    }
+
+    let withheld_before = format!("host 1: {}", WITHHELD);
+    for (password, message) in [("shop", "shop.public.orders, app.shop, shop_2"), ("secret", &withheld_before)] {
+        assert_eq!(redact(password, message), message);
     }
 }
 

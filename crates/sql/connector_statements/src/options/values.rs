@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use daybook_text::SqlError;
 
-use crate::options::hide_secrets::{HIDDEN, hidden_parts, replace_secret};
+use crate::options::hide_secrets::{HIDDEN, WITHHELD, contains_secret, hidden_parts, passwords, replace_secret};
 use crate::options::{ConnectorPolicy, PostgresConnection, SecretReference, tls_remedy};
 
 /// The options of a source or a sink. `Debug` shows only their names.
@@ -20,6 +20,8 @@ pub struct ConnectorOptions {
     values: BTreeMap<String, String>,
     /// The secret texts, each with its replacement in messages. The longest is first, because one can contain another.
     secrets: Vec<(String, String)>,
+    /// The secrets for which the whole message is withheld.
+    passwords: Vec<String>,
 }
 
 impl ConnectorOptions {
@@ -39,6 +41,7 @@ impl ConnectorOptions {
             };
 
             resolved.secrets.extend(hidden_parts(name, &value));
+            resolved.passwords.extend(passwords(name, &value));
             if resolved.values.insert(name.to_owned(), value).is_some() {
                 return Err(SqlError::invalid_parameter(format!(
                     "give only one of {name}, {name}_env and {name}_file"
@@ -49,6 +52,7 @@ impl ConnectorOptions {
         for (option, file) in PostgresConnection::files(resolved.text("connection").unwrap_or_default()) {
             let content = policy.read(SecretReference::of_file(option, &file))?;
             resolved.secrets.push((content.clone(), HIDDEN.to_owned()));
+            resolved.passwords.extend(passwords(option, &content));
             if resolved.values.insert(option.to_owned(), content).is_some() {
                 return Err(SqlError::invalid_parameter(format!(
                     "give either the option {option}, or its file in the option connection"
@@ -62,8 +66,19 @@ impl ConnectorOptions {
 
     /// Replaces each secret that [`Self::resolve`] has found by the text that may be shown. For an address, that is the
     /// shortened form from `hidden_parts`. A name that only happens to contain a short secret is unchanged.
+    ///
+    /// If the message has a password outside of an address, all of it is withheld. A reader who knows what the text
+    /// must be would otherwise learn the password, as from `database "****" does not exist`.
     pub fn redact(&self, message: &str) -> String {
-        self.secrets.iter().fold(message.to_owned(), |message, (secret, shown)| replace_secret(&message, secret, shown))
+        let mut message = message.to_owned();
+        for (secret, shown) in &self.secrets {
+            if !self.passwords.contains(secret) {
+                message = replace_secret(&message, secret, shown);
+            } else if contains_secret(&message, secret) {
+                return WITHHELD.to_owned();
+            }
+        }
+        message
     }
 
     /// Like [`Self::redact`], and says how to continue if TLS has failed.
