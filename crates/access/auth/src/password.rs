@@ -29,10 +29,10 @@ use crate::identity::Proof;
 use crate::{Access, Identity, Origin, SignInError};
 
 /// The iteration counts that Kafka's clients accept. New passwords use the lowest, like Kafka and PostgreSQL.
-pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16384;
+pub const SCRAM_ITERATIONS: RangeInclusive<u32> = ScramVerifier::DERIVED_ITERATIONS..=16384;
 /// The longest new password.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
-const SALT_BYTES: usize = 16;
+const SALT_BYTES: usize = ScramVerifier::DERIVED_SALT_BYTES;
 const CREDENTIALS_BYTES_MAX: usize = 4096;
 const ACCEPTED_MAX: usize = 16_384;
 const WAITING_MAX: usize = 4096;

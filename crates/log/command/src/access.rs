@@ -51,7 +51,8 @@ pub struct PutUser {
     pub must_exist: Option<bool>,
     /// `None` keeps the current value, which is false for a new user.
     pub administrator: Option<bool>,
-    /// Sets (`Some`) or removes (`None`) verifiers. Others are kept.
+    /// Sets (`Some`) or removes (`None`) verifiers. Others are kept, unless Daybook has derived them from the same
+    /// password as one of these.
     pub verifiers: Vec<(ScramMechanism, Option<ScramVerifier>)>,
 }
 
@@ -137,6 +138,18 @@ pub enum AuditRefusal {
     OrdinaryTopic,
     #[error("the batch is damaged")]
     DamagedBatch,
+}
+
+impl ScramVerifier {
+    /// The iterations of a verifier that Daybook derives from a password.
+    pub const DERIVED_ITERATIONS: u32 = 4096;
+    /// The length of its salt.
+    pub const DERIVED_SALT_BYTES: usize = 16;
+
+    /// Whether Daybook can have derived it. Apply depends on this, so another form needs a new version of its rules.
+    pub fn has_derived_form(&self) -> bool {
+        self.iterations == Self::DERIVED_ITERATIONS && self.salt.len() == Self::DERIVED_SALT_BYTES
+    }
 }
 
 impl PutUser {

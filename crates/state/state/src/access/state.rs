@@ -15,8 +15,8 @@ use daybook_command::{
     AccessRefusal, Acl, AlterAcls, ApiToken, DeleteUser, Limit, Permission, PutApiToken, PutUser, ScramMechanism,
     ScramVerifier, SecretBytes, SetDecoyKey,
 };
-use daybook_types::TimestampMs;
 use daybook_types::codec::Codec;
+use daybook_types::{RulesVersion, TimestampMs};
 
 use crate::access::{AccessChanges, AclIndex};
 
@@ -40,6 +40,8 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessState {
     pub(crate) users: BTreeMap<String, User>,
+    /// The users whose verifiers were set by separate commands, and so can be those of different passwords.
+    pub(crate) with_separate_verifiers: BTreeSet<String>,
     pub(crate) roles: BTreeSet<String>,
     /// The direct roles of each member. No set is empty.
     pub(crate) memberships: BTreeMap<String, BTreeSet<String>>,
@@ -93,7 +95,12 @@ impl AccessState {
         self.decoy_key.as_ref()
     }
 
-    pub fn put_user(&mut self, put: &PutUser, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
+    pub fn put_user(
+        &mut self,
+        put: &PutUser,
+        rules: RulesVersion,
+        changes: &mut AccessChanges,
+    ) -> Result<(), AccessRefusal> {
         let name = put.name.clone();
         let mut user = match (self.users.get(&name), put.must_exist) {
             (Some(_), Some(false)) => return Err(AccessRefusal::UserExists { name }),
@@ -103,6 +110,12 @@ impl AccessState {
             (None, _) => check_limit(self.users.len() + 1, "users", USERS_MAX).map(|()| User::default())?,
         };
         user.administrator = put.administrator.unwrap_or(user.administrator);
+        let is_changed = |mechanism: &ScramMechanism| put.verifiers.iter().any(|(named, _)| named == mechanism);
+        let follows_passwords = rules >= RulesVersion::SAFE_DEFAULTS && !put.verifiers.is_empty();
+        if follows_passwords && self.has_one_password(&name, &user) {
+            // The other verifiers would keep the old password valid.
+            user.verifiers.retain(|mechanism, _| is_changed(mechanism));
+        }
         for (mechanism, verifier) in &put.verifiers {
             if let Some(verifier) = verifier {
                 user.verifiers.insert(*mechanism, verifier.clone());
@@ -114,9 +127,29 @@ impl AccessState {
         if !user.administrator || loses_password {
             self.check_not_last_administrator(&name)?;
         }
+        if follows_passwords {
+            let are_separate = user.verifiers.len() > 1 && !user.verifiers.keys().all(is_changed);
+            self.set_separate_verifiers(&name, are_separate, changes);
+        }
         changes.user(&name, Some(&user));
         self.users.insert(name, user);
         Ok(())
+    }
+
+    /// Whether Daybook has derived all verifiers of `user` from one password. The log does not have that password, so
+    /// they are recognized by their form. Kafka's admin clients choose longer salts by default.
+    fn has_one_password(&self, name: &str, user: &User) -> bool {
+        user.verifiers.values().all(ScramVerifier::has_derived_form)
+            && user.verifiers.len() > 1
+            && !self.with_separate_verifiers.contains(name)
+    }
+
+    fn set_separate_verifiers(&mut self, name: &str, are_separate: bool, changes: &mut AccessChanges) {
+        let users = &mut self.with_separate_verifiers;
+        let is_changed = if are_separate { users.insert(name.to_owned()) } else { users.remove(name) };
+        if is_changed {
+            changes.separate_verifiers(name, are_separate);
+        }
     }
 
     pub fn delete_user(&mut self, delete: &DeleteUser, changes: &mut AccessChanges) -> Result<(), AccessRefusal> {
@@ -124,6 +157,7 @@ impl AccessState {
         self.check_deletable(name)?;
         self.users.remove(name);
         changes.user(name, None);
+        self.set_separate_verifiers(name, false, changes);
         self.remove_tokens(|token| token.user == *name, changes);
         self.remove_rights(name, changes)
     }

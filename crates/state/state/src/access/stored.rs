@@ -26,6 +26,7 @@ const DECOY_KEY: u8 = 4;
 const ROLE: u8 = 5;
 const MEMBERSHIP: u8 = 6;
 const LIMITS: u8 = 9;
+const SEPARATE_VERIFIERS: u8 = 10;
 
 /// Encoded keys with their encoded values; `None` for a deleted key.
 #[derive(Default)]
@@ -36,6 +37,7 @@ impl AccessState {
     pub fn encode(&self) -> AccessChanges {
         let mut all = AccessChanges::default();
         self.users().for_each(|(name, user)| all.user(name, Some(user)));
+        self.with_separate_verifiers.iter().for_each(|name| all.separate_verifiers(name, true));
         self.tokens().for_each(|(id, token)| all.token(id, Some(token)));
         self.acls().for_each(|acl| all.acl(acl, true));
         self.decoy_key.iter().for_each(|key| all.decoy_key(key));
@@ -51,6 +53,7 @@ impl AccessState {
         decode(value, VERSION, |value| {
             match key.u8()? {
                 USER => drop(self.users.insert(key.text()?, value.get()?)),
+                SEPARATE_VERIFIERS => _ = self.with_separate_verifiers.insert(key.text()?),
                 TOKEN => drop(self.tokens.insert(key.text()?, value.get()?)),
                 ACL => self.acls.insert(&key.get()?),
                 DECOY_KEY => self.decoy_key = Some(value.get()?),
@@ -70,6 +73,10 @@ impl AccessState {
 impl AccessChanges {
     pub(crate) fn user(&mut self, name: &str, user: Option<&User>) {
         self.0.insert(encode(USER, |out| out.text(name)), user.map(|user| encode(VERSION, |out| out.put(user))));
+    }
+
+    pub(crate) fn separate_verifiers(&mut self, name: &str, exists: bool) {
+        self.0.insert(encode(SEPARATE_VERIFIERS, |out| out.text(name)), exists.then(|| encode(VERSION, |_| ())));
     }
 
     pub(crate) fn token(&mut self, id: &str, token: Option<&ApiToken>) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use daybook_command::*;
-use daybook_types::TimestampMs;
+use daybook_types::{RulesVersion, TimestampMs};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -83,17 +83,57 @@ fn administrator(name: &str) -> PutUser {
 fn the_last_administrator_stays() {
     let mut state = AccessState::default();
     let changes = &mut AccessChanges::default();
-    state.put_user(&administrator("a"), changes).unwrap();
+    state.put_user(&administrator("a"), RulesVersion::LATEST, changes).unwrap();
     let refused = Err(AccessRefusal::LastAdministrator { name: "a".to_owned() });
     let delete = DeleteUser { name: "a".to_owned() };
     assert_eq!(state.delete_user(&delete, changes), refused);
-    assert_eq!(state.put_user(&PutUser { administrator: Some(false), ..PutUser::new("a") }, changes), refused);
     assert_eq!(
-        state.put_user(&PutUser { verifiers: vec![(ScramMechanism::Sha512, None)], ..PutUser::new("a") }, changes),
+        state.put_user(&PutUser { administrator: Some(false), ..PutUser::new("a") }, RulesVersion::LATEST, changes),
         refused
     );
-    state.put_user(&administrator("b"), changes).unwrap();
+    assert_eq!(
+        state.put_user(
+            &PutUser { verifiers: vec![(ScramMechanism::Sha512, None)], ..PutUser::new("a") },
+            RulesVersion::LATEST,
+            changes
+        ),
+        refused
+    );
+    state.put_user(&administrator("b"), RulesVersion::LATEST, changes).unwrap();
     assert_eq!(state.delete_user(&delete, changes), Ok(()));
+}
+
+#[test]
+fn a_change_of_one_verifier_removes_only_those_of_the_same_password() {
+    use ScramMechanism::{Sha256, Sha512};
+    let verifier = |salt_bytes: usize| {
+        let salt = vec![7; salt_bytes].into();
+        Some(ScramVerifier { iterations: 4096, salt, stored_key: "k".into(), server_key: "v".into() })
+    };
+    let both = |salt_bytes| vec![(Sha256, verifier(salt_bytes)), (Sha512, verifier(salt_bytes))];
+    let one = |mechanism| vec![(mechanism, verifier(16))];
+
+    for (rules, commands, remaining) in [
+        (RulesVersion::SAFE_DEFAULTS, vec![both(16), one(Sha512)], vec![Sha512]),
+        (RulesVersion::SAFE_DEFAULTS, vec![both(16), vec![(Sha256, None)]], vec![]),
+        (RulesVersion::SAFE_DEFAULTS, vec![both(16), vec![]], vec![Sha256, Sha512]),
+        (RulesVersion::SAFE_DEFAULTS, vec![both(26), one(Sha512)], vec![Sha256, Sha512]),
+        (RulesVersion::SAFE_DEFAULTS, vec![one(Sha256), one(Sha512), one(Sha512)], vec![Sha256, Sha512]),
+        (RulesVersion::SAFE_DEFAULTS, vec![one(Sha256), one(Sha512), both(16), one(Sha256)], vec![Sha256]),
+        (RulesVersion::INITIAL, vec![both(16), one(Sha512)], vec![Sha256, Sha512]),
+    ] {
+        let mut state = AccessState::default();
+        let changes = &mut AccessChanges::default();
+        for verifiers in commands {
+            state.put_user(&PutUser { verifiers, ..PutUser::new("ann") }, rules, changes).unwrap();
+        }
+        assert_eq!(Vec::from_iter(state.user("ann").unwrap().verifiers.keys().copied()), remaining);
+        assert_eq!(restored(changes), state);
+        assert_eq!(restored(&state.encode()), state);
+
+        state.delete_user(&DeleteUser { name: "ann".to_owned() }, changes).unwrap();
+        assert_eq!(restored(changes), AccessState::default());
+    }
 }
 
 #[test]
@@ -102,7 +142,7 @@ fn checkpoints_follow_deleted_users_and_expired_tokens() {
     let changes = &mut AccessChanges::default();
     for (id, user, time, expires) in [("expires", "a", 0, 5), ("stays", "a", 1, 9), ("deleted", "b", 5, 9)] {
         state.set_decoy_key(&SetDecoyKey(SecretBytes(id.into())), changes);
-        state.put_user(&administrator(user), changes).unwrap();
+        state.put_user(&administrator(user), RulesVersion::LATEST, changes).unwrap();
         let token =
             Some(ApiToken { user: user.to_owned(), hash: SecretBytes("h".into()), expires: TimestampMs(expires) });
         state.put_token(&PutApiToken { id: id.to_owned(), token }, TimestampMs(time), changes).unwrap();
@@ -123,12 +163,15 @@ fn roles_share_the_names_of_users_and_have_no_cycles() {
         remove: vec![],
         add: vec![(member.into(), must_exist)],
     };
-    state.put_user(&PutUser::new("ann"), changes).unwrap();
+    state.put_user(&PutUser::new("ann"), RulesVersion::LATEST, changes).unwrap();
     for role in ["all", "staff", "sales"] {
         state.create_role(role, changes).unwrap();
     }
     assert!(matches!(state.create_role("ann", changes), Err(AccessRefusal::UserExists { .. })));
-    assert!(matches!(state.put_user(&PutUser::new("all"), changes), Err(AccessRefusal::RoleExists { .. })));
+    assert!(matches!(
+        state.put_user(&PutUser::new("all"), RulesVersion::LATEST, changes),
+        Err(AccessRefusal::RoleExists { .. })
+    ));
 
     for (role, member) in [("all", "staff"), ("staff", "sales"), ("sales", "ann")] {
         state.alter_members(&add(role, member, true), changes).unwrap();

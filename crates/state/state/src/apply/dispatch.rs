@@ -112,7 +112,10 @@ impl ShardState {
             Command::DeleteSubscription(delete) => {
                 Outcome::DeleteSubscription(self.derived.subscriptions.write().delete(delete))
             }
-            Command::PutUser(put) => Outcome::PutUser(self.change_access(|access, out| access.put_user(put, out))),
+            Command::PutUser(put) => {
+                let rules = self.rules();
+                Outcome::PutUser(self.change_access(|access, out| access.put_user(put, rules, out)))
+            }
             Command::DeleteUser(delete) => Outcome::DeleteUser(self.delete_user(delete)),
             Command::CreateRole(create) => Outcome::CreateRole(self.create_role(&create.name)),
             Command::DeleteRole(delete) => Outcome::DeleteRole(self.delete_role(&delete.name)),
