@@ -12,6 +12,7 @@ use daybook_types::codec::DecodeError;
 use daybook_types::{LeaderEpoch, PartitionId, PartitionIndex, TopicId, TopicName};
 
 use crate::TopicSettings;
+use crate::topic_config::EARLY_COMPACTION;
 
 /// Names the source that *mirrors* a topic: it copies the topic from another cluster, and clients cannot write to it.
 /// It is not among the definitions of topic configs, so clients cannot set it.
@@ -86,6 +87,22 @@ impl Topic {
             };
         }
         configs
+    }
+
+    /// Whether the config `name` keeps its value when a request replaces all configs and does not name it.
+    ///
+    /// Kafka's tools do not know Daybook's own configs. Nor do they know that the topic of an event store, a table, a
+    /// changelog or a sink stores data, which the configs that Daybook has given it protect.
+    pub fn keeps_unnamed(&self, name: &str) -> bool {
+        let is_store = self.settings.streams || self.configs.contains_key(EARLY_COMPACTION.0);
+        match name {
+            "cleanup.policy" | "max.message.bytes" => is_store,
+            // A limit is a user's choice, which the request takes back.
+            "retention.ms" | "retention.bytes" => {
+                is_store && self.configs.get(name).is_some_and(|limit| limit.trim() == "-1")
+            }
+            _ => name.starts_with("daybook."),
+        }
     }
 
     pub fn is_mirror_of(&self, source: &str) -> bool {

@@ -1,5 +1,5 @@
 //! Handles Kafka's AlterConfigs request, which replaces all configs of a topic or another resource. Those that the
-//! request omits return to their defaults.
+//! request omits return to their defaults, except those that protect Daybook's own data in a topic.
 //!
 //! Kafka has deprecated it in favor of IncrementalAlterConfigs (KIP-339). `config_change.rs` does the work for both.
 //!

@@ -54,7 +54,7 @@ pub(super) struct RequestedChange {
 /// How to treat configs that the request does not name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// They return to their defaults.
+    /// They return to their defaults, except those that [`daybook_catalog::Topic::keeps_unnamed`].
     Replace,
     /// They stay.
     Change,
@@ -156,7 +156,12 @@ fn plan(broker: &Broker, caller: &Caller, catalog: &Catalog, asked: &Asked, mode
         TOPIC => {
             let topic = config_resource::topic(catalog, &asked.name)?;
             let of_list = |name: &str| find(topic_config::definitions(), name).map(list_default);
-            let (changes, after) = change(asked, mode, &topic.configs, of_list)?;
+            let (mut changes, _) = change(asked, mode, &topic.configs, of_list)?;
+            if mode == Mode::Replace {
+                changes.retain(|(name, value)| value.is_some() || !topic.keeps_unnamed(name));
+            }
+
+            let after = topic.configs_after(&changes);
             check_topic(broker, &changes, &after)?;
             refuse_validated_mirror(topic, &after)?;
             Ok(Command::AlterTopicConfigs(AlterTopicConfigs { id: topic.id, changes }))

@@ -180,6 +180,35 @@ async fn replacing_configs_and_checking_only() {
     assert_eq!(config(&mut client, (TOPIC, "t"), "segment.ms").await, reported("604800000", 5, &[5]));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_configs_keeps_those_that_protect_events_and_rows() {
+    const EVENTS: (&str, &str) = ("daybook.streams", "true");
+    const OF_TABLE: (&str, &str) = ("daybook.compaction.delay.ms", "60000");
+    const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+    const UNLIMITED: (&str, &str) = ("retention.ms", "-1");
+    const HOLD: (&str, &str) = ("daybook.sink.hold.ms", "-1");
+
+    let node = Node::start(options()).await;
+    let mut client = node.connect().await;
+    for (name, before, kept) in [
+        ("events", vec![EVENTS, UNLIMITED], vec![EVENTS, UNLIMITED]),
+        ("limited", vec![EVENTS, ("retention.ms", "5")], vec![EVENTS]),
+        ("rows", vec![COMPACT, OF_TABLE, UNLIMITED], vec![COMPACT, OF_TABLE, UNLIMITED]),
+        ("plain", vec![COMPACT, HOLD, UNLIMITED], vec![HOLD]),
+    ] {
+        client.create_topic(name, 1, &before).await;
+        let config = ReplacedConfig::default().with_name(text("segment.ms")).with_value(Some(text("9")));
+        let resource = ReplacedResource::default().with_resource_type(TOPIC).with_resource_name(text(name));
+        let request = AlterConfigsRequest::default().with_resources(vec![resource.with_configs(vec![config])]);
+        assert_eq!(client.call(2, &request).await.responses[0].error_code, 0, "{name}");
+
+        let catalog = node.log.handle().catalog();
+        let configs = catalog.topic(name).unwrap().configs.iter();
+        let configs = Vec::from_iter(configs.map(|(name, value)| (name.as_str(), value.as_str())));
+        assert_eq!(configs, [kept, vec![("segment.ms", "9")]].concat(), "{name}");
+    }
+}
+
 async fn set_quota(client: &mut Client, kind: &'static str, key: &'static str, value: Option<f64>) {
     let entity = EntityData::default().with_entity_type(text(kind)).with_entity_name(None);
     let op = OpData::default().with_key(text(key)).with_value(value.unwrap_or(0.0)).with_remove(value.is_none());
