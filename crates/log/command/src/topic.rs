@@ -74,6 +74,11 @@ pub enum TopicRefusal {
          row; move its tables to new topics with ALTER SOURCE … SET (topic = '…', partitions = …)"
     )]
     CapturedPartitions { name: TopicName, source_name: String },
+    #[error(
+        "topic {name} is an event topic, and its streams would lose their versions without daybook.streams=true; to get \
+         an ordinary topic, copy its records with a sink, or delete it and create it again"
+    )]
+    EventTopic { name: TopicName },
 }
 
 const REMOVE_TABLE: &str =

@@ -166,7 +166,9 @@ pub(crate) fn of_topic(refusal: &TopicRefusal) -> ErrorCode {
         }
         TopicRefusal::Internal { .. } => ErrorCode::InvalidTopicException,
         TopicRefusal::Spread { cause: SpreadConflict::AllShardsDown, .. } => ErrorCode::LeaderNotAvailable,
-        TopicRefusal::OpenTransaction { .. } | TopicRefusal::Spread { .. } => ErrorCode::InvalidConfig,
+        TopicRefusal::OpenTransaction { .. } | TopicRefusal::Spread { .. } | TopicRefusal::EventTopic { .. } => {
+            ErrorCode::InvalidConfig
+        }
     }
 }
 

@@ -69,7 +69,9 @@ pub enum ConfigRefusal {
     Value { name: String, value: String, accepted: String },
     #[error("conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})")]
     Lags { min: i64, max: i64 },
-    #[error("an event topic cannot validate schema ids or constraints; remove daybook.streams or the validation")]
+    #[error(
+        "an event topic cannot validate schema ids or constraints; remove the validation, or use an ordinary topic"
+    )]
     ValidatedEvents,
     #[error("a dead-letter topic cannot validate constraints; remove daybook.constraint.validation")]
     ValidatedDeadLetters,
@@ -211,7 +213,8 @@ definitions! {
     "daybook.spread" = "false", Boolean, Accepts::Boolean, "daybook.spread", true,
         "Whether new records are stored in data shards instead of on every member. It cannot be turned off again.";
     "daybook.streams" = "false", Boolean, Accepts::Boolean, "daybook.streams", true,
-        "Whether every key is an indexed stream that can be read separately and appended to conditionally.";
+        "Whether every key is an indexed stream that can be read separately and appended to conditionally. It \
+         cannot be turned off again.";
     "daybook.value.schema.subject" = "", String, Accepts::AnyText, "daybook.value.schema.subject", true,
         "The subject with the schemas of values, instead of TOPIC-value. A * at its end stands for any text.";
     "daybook.value.schema.validation" = "false", Boolean, Accepts::Boolean, "daybook.value.schema.validation", true,

@@ -19,7 +19,7 @@ use daybook_command::{
     AlterConfigs, AlterTopicConfigs, ConfigsRefusal, CreatePartitions, CreateTopic, DeleteTopic, DerivedFrom,
     SpreadConflict, TopicRefusal,
 };
-use daybook_types::{LeaderEpoch, Offset, PartitionId, TimestampMs, TopicId};
+use daybook_types::{LeaderEpoch, Offset, PartitionId, RulesVersion, TimestampMs, TopicId};
 
 use crate::apply::ShardState;
 
@@ -153,7 +153,13 @@ impl ShardState {
         alter.changes.retain(|(name, value)| name != SPREAD_CONFIG || value.is_some() || !self.is_spread(id));
 
         let before = self.derived.catalog.read().topic_by_id(id).cloned().ok_or(TopicRefusal::Unknown { id })?;
-        let is_spread = self.will_be_spread(id, &before.name, &before.configs_after(&alter.changes))?;
+        let configs = before.configs_after(&alter.changes);
+        // Only the index has the versions of a stream whose first events are gone, so it cannot be built again.
+        let ends_streams = before.settings.streams && !self.derived.catalog.read().settings_of(&configs).streams;
+        if ends_streams && self.rules() >= RulesVersion::SAFE_DEFAULTS {
+            return Err(TopicRefusal::EventTopic { name: before.name.clone() });
+        }
+        let is_spread = self.will_be_spread(id, &before.name, &configs)?;
 
         let derived = Arc::clone(&self.derived);
         let is_in_transaction = || derived.transactions.read().involves_topic(id);

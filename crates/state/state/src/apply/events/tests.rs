@@ -112,6 +112,21 @@ fn an_earlier_record_with_such_a_key_becomes_an_event_without_a_stream() {
 }
 
 #[test]
+fn an_event_topic_stays_one_after_the_upgrade_of_the_rules() {
+    let mut fixture = Fixture::new();
+    fixture.set_streams(false);
+    fixture.set_streams(true);
+    fixture.apply(daybook_command::UpgradeRules { version: daybook_types::RulesVersion::SAFE_DEFAULTS }).unwrap();
+
+    for value in [Some("false".to_owned()), None] {
+        let changes = vec![("daybook.streams".to_owned(), value)];
+        let refusal = fixture.apply(AlterTopicConfigs { id: TopicId::default(), changes }).unwrap_err();
+        assert!(matches!(refusal, daybook_command::TopicRefusal::EventTopic { .. }), "{refusal}");
+    }
+    fixture.set_streams(true);
+}
+
+#[test]
 fn a_type_is_not_mistaken_for_a_tag() {
     let last_match = |fixture: &Fixture, tag: &'static str| {
         let items = vec![TermQuery { types: Vec::new(), tags: vec![tag.into()] }];
