@@ -59,7 +59,8 @@ def test_an_erasure_leaves_no_spelling_in_the_files():
         app.expect("SELECT * FROM pairs", [])
         erase(app, "pairs", '{"a":1,"b":"x"}', "--wait")
 
-        app.sql("CREATE TABLE names (id text PRIMARY KEY, s text)", """INSERT INTO names VALUES ('ann', ''), ('Ann', ''), ('"ann"', '')""")
+        app.sql("CREATE TABLE names (id text PRIMARY KEY, s text) WITH (daybook.constraint.validation = false)",
+                """INSERT INTO names VALUES ('ann', ''), ('Ann', ''), ('"ann"', '')""")
         produce(app, "names", ['{"id":"ann"}'], id="ann", s=SECRET)
         assert "tombstone" in app.refusal("SELECT * FROM names").diag.message_hint
         erase(app, "names", "ann", "--wait")

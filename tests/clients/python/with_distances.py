@@ -151,7 +151,7 @@ def compaction_reduces_lag_and_endangers_tombstones(server):
 @scenario
 def views_sinks_keys_and_history(server):
     node = Node(server)
-    node.shell("daybook topic create t --partitions 2")
+    node.shell("daybook topic create t --partitions 2 --config retention.ms=604800000")
     node.produce("t", 300, 1, "hot")
     node.produce("t", 100, 0, b"\xff")
     node.wait_for("topics", name="t", write_rate=0)

@@ -213,7 +213,7 @@ def schema_validation(cluster):
 def constraint_validation(cluster):
     """A topic refuses the records that its table would refuse."""
     cluster.settle()
-    table = "CREATE TABLE checked (n int NOT NULL CONSTRAINT positive CHECK (n > 0)) WITH (daybook.constraint.validation = true)"
+    table = "CREATE TABLE checked (n int NOT NULL CONSTRAINT positive CHECK (n > 0))"
     cluster.command("sql", "-c", table).check_returncode()
 
     values = [b'{"n": 1}', b'{"n": 0}', b"{}"]

@@ -173,9 +173,10 @@ impl ShardConnection for Connection {
 
     fn catalog(&self) -> Arc<Catalog> {
         self.current(Metadata::Catalog, &self.catalog, || {
-            let (configs, topics) = self.call(ToShard::catalog());
+            let (configs, table_topics, topics) = self.call(ToShard::catalog());
             let mut catalog = Catalog::default();
             catalog.restore_configs(configs);
+            catalog.set_table_topics(table_topics);
             for (id, topic) in topics {
                 catalog.restore(Topic::decode(id, topic).expect("the same program encoded it"));
             }

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_catalog::{DynamicConfigs, MemberRoles};
+use daybook_catalog::{DynamicConfigs, MemberRoles, TableTopics};
 use daybook_command::{Acknowledged, Entry, Outcome, ProposeError};
 use daybook_handle::{Answer, Definitions, ProposalTerms, Query, ShardConnection, ShardHandle};
 use daybook_net::ipc::{Link, SharedCounters, Stream};
@@ -29,7 +29,7 @@ daybook_net::ipc::requests! {
 
     Id fn id() -> ShardId = session.shard.id();
     /// The topics are encoded as in a checkpoint.
-    Catalog fn catalog() -> (DynamicConfigs, Vec<(TopicId, Bytes)>) = session.catalog();
+    Catalog fn catalog() -> (DynamicConfigs, TableTopics, Vec<(TopicId, Bytes)>) = session.catalog();
     /// Encoded as in a checkpoint.
     Access fn access() -> Vec<(Bytes, Option<Bytes>)> = Vec::from_iter(session.shard.access().encode().0);
     Definitions fn definitions() -> Arc<Definitions> = session.shard.definitions();
@@ -90,9 +90,10 @@ impl ShardServer {
 }
 
 impl Session {
-    fn catalog(&self) -> (DynamicConfigs, Vec<(TopicId, Bytes)>) {
+    fn catalog(&self) -> (DynamicConfigs, TableTopics, Vec<(TopicId, Bytes)>) {
         let catalog = self.shard.catalog();
-        (catalog.dynamic_configs().clone(), catalog.topics().map(|topic| (topic.id, topic.encode())).collect())
+        let topics = catalog.topics().map(|topic| (topic.id, topic.encode())).collect();
+        (catalog.dynamic_configs().clone(), catalog.table_topics().clone(), topics)
     }
 
     fn watch_metadata(&self, mut stream: Stream<bool, ()>) -> io::Result<()> {

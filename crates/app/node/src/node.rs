@@ -154,6 +154,7 @@ impl Node {
         let holds: Arc<dyn daybook_upkeep::Holds> = Arc::new(ClusterHolds {
             shard: shards.of_metadata().clone(),
             definitions: CatalogReader::new(shards.of_metadata().clone().into()),
+            access: access.clone(),
             sql: sql_process.clone(),
             has_bucket: settings.tier.url.is_some(),
         });

@@ -8,10 +8,11 @@
 //! Each member computes its own tables and views, so a record is needed until all their `Copies` have stored it. A
 //! relation can be *placed* on only some members. The `Binding` of a view records which topics its query reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use daybook_catalog::Topic;
-use daybook_command::Role;
+use daybook_auth::{Access, Operation, Resource};
+use daybook_catalog::{Catalog, Topic};
+use daybook_command::{DefinitionChange, Role};
 use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
 use daybook_handle::{DefinitionKind, ShardHandle};
 use daybook_sql_catalog::{Binding, CatalogReader};
@@ -26,6 +27,7 @@ pub(crate) struct ClusterHolds {
     /// Shard 0. Its members store the tables, also those over the partitions of data shards.
     pub shard: ShardHandle,
     pub definitions: CatalogReader,
+    pub access: Access,
     pub sql: SqlProcess,
     pub has_bucket: bool,
 }
@@ -70,6 +72,23 @@ impl Holds for ClusterHolds {
 
         definitions.tables().any(|table| table.topic == name && table.is_keyed())
             || definitions.of_kind(DefinitionKind::MaterializedView).filter_map(|view| view.binding()).any(reads_topic)
+    }
+
+    fn retentions_to_lift(&self, catalog: &Catalog) -> BTreeMap<TopicId, Vec<DefinitionChange>> {
+        let definitions = self.definitions.current();
+        let mut lifts = BTreeMap::new();
+        for table in definitions.of_kind(DefinitionKind::Table) {
+            let Some(name) = table.unkept_topic() else { continue };
+            let Some(topic) = catalog.topic(name).filter(|topic| catalog.has_unchosen_retention(topic)) else {
+                continue;
+            };
+
+            if self.access.owner_of(table).allows(Operation::AlterConfigs, Resource::topic(name)) {
+                let is_same_table = DefinitionChange::ExpectId { name: table.name.clone(), id: table.id };
+                lifts.insert(topic.id, vec![is_same_table, table.keep_topic(name)]);
+            }
+        }
+        lifts
     }
 
     /// Whether a sink of `topic` has not yet stored which of its records it needs. A sink with `FROM TOPIC` also reads

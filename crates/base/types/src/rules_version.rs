@@ -33,7 +33,8 @@ pub enum UnsupportedRules {
 impl RulesVersion {
     /// The rules with which every log starts. Data with a lower version is refused.
     pub const INITIAL: Self = Self(7);
-    /// Defaults that lose no data. For example, an event topic cannot become an ordinary topic again.
+    /// Defaults that lose no data. An event topic cannot become an ordinary topic again, and the topic of a table has
+    /// its own defaults.
     pub const SAFE_DEFAULTS: Self = Self(8);
     /// The newest rules that this program implements.
     pub const LATEST: Self = Self::SAFE_DEFAULTS;

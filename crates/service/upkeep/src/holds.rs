@@ -25,7 +25,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use daybook_catalog::Topic;
+use daybook_catalog::{Catalog, Topic};
+use daybook_command::DefinitionChange;
 use daybook_handle::{Definitions, ShardHandle};
 use daybook_types::{Offset, PartitionId, TopicId};
 
@@ -51,6 +52,11 @@ pub trait Holds: Debug + Send + Sync {
     /// Whether a stored table or a materialized view is defined that reads the records of `topic`.
     fn has_relation(&self, _topic: &Topic) -> bool {
         false
+    }
+
+    /// The topics whose default retention a table may lift but has not, each with the changes of definitions that lift it.
+    fn retentions_to_lift(&self, _catalog: &Catalog) -> BTreeMap<TopicId, Vec<DefinitionChange>> {
+        BTreeMap::new()
     }
 
     /// Whether a sink reads the records of `topic`, and has not stored a position in it yet.

@@ -9,9 +9,12 @@
 //! The commands are proposed in groups to the main log, `self.shard`. That also applies to a partition in a further log
 //! (a *data shard*), which the leader of that log checks. Each member deletes the files later, when it saves its state.
 
-use daybook_command::TrimPartition;
+use std::collections::BTreeSet;
+
+use daybook_catalog::Catalog;
+use daybook_command::{ChangeDefinitions, TrimPartition};
 use daybook_handle::ShardHandle;
-use daybook_types::{Offset, PartitionId, ShardId, TimestampMs};
+use daybook_types::{Offset, PartitionId, ShardId, TimestampMs, TopicId};
 
 use crate::cleaner::Worker;
 use crate::error::CleanerError;
@@ -56,11 +59,12 @@ impl Worker {
         // The holds depend on the configs, so they must not be older than these.
         let catalog = self.shard.catalog();
         let holds = self.hold_list();
+        let lifted = self.lift_retentions(&catalog, leader);
 
         let mut trims = Vec::new();
         for topic in catalog.topics() {
             let limits = Limits::of(&topic.settings);
-            if limits.is_none() {
+            if limits.is_none() || lifted.contains(&topic.id) {
                 continue;
             }
             let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
@@ -91,6 +95,21 @@ impl Worker {
         metrics::counter!("daybook_retention_trims_total").increment(trimmed as u64);
         checked.trimmed += trimmed;
         Ok(())
+    }
+
+    /// Lets tables lift the default retention of their topics, and returns these topics, for which `catalog` is outdated.
+    ///
+    /// `CREATE TABLE` normally does that. This is for a table from an earlier release, or whose owner got the right later.
+    fn lift_retentions(&self, catalog: &Catalog, leader: &ShardHandle) -> BTreeSet<TopicId> {
+        let lifts = self.options.holds.retentions_to_lift(catalog);
+        let topics = lifts.keys().copied().collect();
+
+        let changes = Vec::from_iter(lifts.into_values().flatten());
+        if !changes.is_empty() {
+            // The next check repeats this after a failure. A full disk refuses it, and must not stop the trims.
+            let _ = self.runtime.block_on(leader.propose(ChangeDefinitions { expected: Vec::new(), changes }));
+        }
+        topics
     }
 
     /// The time to use as the present when deciding whether a record is older than `age_ms`. It is earlier than the

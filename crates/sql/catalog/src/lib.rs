@@ -13,7 +13,7 @@
 //! - All definitions and their dependencies: `catalog`. One definition: `item`.
 //! - Materialized views with the option `refresh`: `scheduled`.
 //! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
-//!   `policies`, `table_retain` and `conversion`.
+//!   `policies`, `table_retain`, `kept_topics` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
 //! - The functions that the defaults of a table call: `defaults`. The enums of captured databases: `enums`.
@@ -32,6 +32,7 @@ mod enums;
 mod indexes;
 mod input_topics;
 mod item;
+mod kept_topics;
 mod members_option;
 mod policies;
 mod scheduled;

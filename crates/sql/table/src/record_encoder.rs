@@ -153,7 +153,7 @@ pub fn refuse_validating_topic(topic: &Topic) -> Result<(), SqlError> {
     let message =
         format!("topic \"{}\" validates constraints, which views, sources and sinks do not check", topic.name);
     Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_hint("write to another topic, or remove the config daybook.constraint.validation"))
+        .with_hint("write to another topic, or set its config daybook.constraint.validation to false"))
 }
 
 /// The schema for values with these columns. `previous` is the text of the version that it follows.

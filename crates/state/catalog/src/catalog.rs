@@ -19,8 +19,9 @@ use daybook_types::{LeaderEpoch, SendSync, TopicId, TopicName};
 
 use crate::dynamic_configs::DynamicConfigs;
 use crate::internal_topic::{AUDIT_RETENTION, AUDIT_TOPIC, RESERVED_NAMES, offsets_topic_configs};
+use crate::own_defaults::BROKER_RETENTION;
 use crate::topic_config::definitions;
-use crate::{MIRROR_CONFIG, Topic, TopicSettings};
+use crate::{MIRROR_CONFIG, TableTopics, Topic, TopicSettings};
 
 /// A topic that is derived from more topics than this forgets those that no longer exist.
 const DERIVATIONS_MAX: usize = 1000;
@@ -36,6 +37,7 @@ pub struct Catalog {
     dynamic_configs: Arc<DynamicConfigs>,
     /// Defaults for topics, by broker config name.
     topic_defaults: Arc<BTreeMap<String, String>>,
+    table_topics: Arc<TableTopics>,
 }
 
 impl Catalog {
@@ -73,7 +75,30 @@ impl Catalog {
         set.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// The settings that a topic with `configs` has under the current defaults.
+    /// The topics that have own defaults because of tables.
+    pub fn table_topics(&self) -> &TableTopics {
+        &self.table_topics
+    }
+
+    /// Replaces [`Self::table_topics`]. The defaults of the topics change immediately.
+    pub fn set_table_topics(&mut self, after: TableTopics) {
+        let has_changed = |topic: &&Arc<Topic>| self.table_topics.use_of(topic) != after.use_of(topic);
+        let changed = Vec::from_iter(self.topics().filter(has_changed).map(|topic| Topic::clone(topic)));
+
+        self.table_topics = Arc::new(after);
+        for topic in changed {
+            self.put(topic);
+        }
+    }
+
+    /// Whether the records of `topic` expire although no user has set a retention, on the topic or on the brokers.
+    pub fn has_unchosen_retention(&self, topic: &Topic) -> bool {
+        let is_chosen =
+            topic.configs.contains_key("retention.ms") || self.topic_defaults.contains_key(BROKER_RETENTION);
+        topic.settings.retention_ms_limit().is_some() && !is_chosen
+    }
+
+    /// The settings that a topic with `configs` and without tables has under the current defaults.
     pub fn settings_of(&self, configs: &BTreeMap<String, String>) -> TopicSettings {
         TopicSettings::of(configs, &self.topic_defaults)
     }
@@ -218,7 +243,8 @@ impl Catalog {
     }
 
     fn put(&mut self, topic: Topic) -> Arc<Topic> {
-        let settings = self.settings_of(&topic.configs);
+        let settings =
+            TopicSettings::with_table(&topic.configs, &self.topic_defaults, self.table_topics.use_of(&topic));
         let topic = Arc::new(Topic { settings, ..topic });
         let before = self.by_name.insert(topic.name.clone(), Arc::clone(&topic));
         self.by_id.insert(topic.id, Arc::clone(&topic));

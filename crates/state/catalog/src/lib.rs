@@ -7,6 +7,7 @@
 //! Files:
 //! - `catalog.rs`, `topic.rs`, `internal_topic.rs`: topics, and reserved names.
 //! - `topic_config.rs`, `settings.rs`, `dynamic_configs.rs`: the configs of topics and of other resources.
+//! - `own_defaults.rs`: the defaults of event topics and of the topics of tables.
 //! - `derived_topics.rs`: what a topic is derived from, for erasures.
 //! - `members.rs`, `member_roles.rs`: the members, their roles and their regions.
 //! - `data_shards.rs`: the wanted replicas and the recorded leader of each data shard.
@@ -20,6 +21,7 @@ mod internal_topic;
 mod jobs;
 mod member_roles;
 mod members;
+mod own_defaults;
 mod settings;
 mod topic;
 pub mod topic_config;
@@ -32,7 +34,8 @@ pub use internal_topic::{AUDIT_TOPIC, OFFSETS_TOPIC, UNCOMMITTED_TOPIC_PREFIX, c
 pub use jobs::{Job, JobKind, JobState, Jobs, Move};
 pub use member_roles::MemberRoles;
 pub use members::Members;
-pub use settings::{Contract, RetentionIsOwn, SchemaSettings, TimestampKind, TopicSettings};
+pub use own_defaults::{OwnDefaults, TableTopics};
+pub use settings::{Contract, SchemaSettings, TimestampKind, TopicSettings};
 pub use topic::{AUTOMATIC_CONFIG, MIRROR_CONFIG, SPREAD_CONFIG, Topic};
 pub use topic_config::{ConfigKind, ConfigRefusal, Definition};
 

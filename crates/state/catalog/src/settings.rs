@@ -11,6 +11,7 @@ use daybook_command::Stage;
 use daybook_record::{BatchError, BatchMerger, Compression, TopicCompression};
 
 use crate::internal_topic::INTERNAL_CONFIG;
+use crate::own_defaults::{OwnDefaults, TableUse, own_defaults};
 use crate::topic_config::definition;
 
 /// The source of a record's timestamp.
@@ -20,13 +21,6 @@ pub enum TimestampKind {
     CreateTime,
     /// The log's: the time its entry was proposed.
     LogAppendTime,
-}
-
-/// Which retention limits are set on the topic itself rather than inherited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RetentionIsOwn {
-    pub ms: bool,
-    pub bytes: bool,
 }
 
 /// Which registered schemas the keys or the values of a topic have.
@@ -110,8 +104,6 @@ pub struct TopicSettings {
     pub segment_ms: i64,
     pub retention_ms: i64,
     pub retention_bytes: i64,
-    /// Whether they were set for this topic itself.
-    pub retention_is_own: RetentionIsOwn,
     /// How long records are kept for a sink or a view that is behind. -1 is no limit, and -2 the default. See
     /// [`Self::hold_ms_limit`].
     pub sink_hold_ms: i64,
@@ -143,20 +135,34 @@ pub struct TopicSettings {
     pub contract: Contract,
     /// See [`Self::takes_dead_letters`].
     pub dead_letters_enabled: bool,
+    /// The defaults that it has instead of those of the brokers, because events or tables depend on it.
+    pub own_defaults: OwnDefaults,
 }
 
 impl TopicSettings {
     /// Applies a topic's `configs` over the defaults in `of_brokers`, which use broker config names. Values were
     /// validated when set; one that still cannot be parsed counts as unset.
     pub fn of(configs: &BTreeMap<String, String>, of_brokers: &BTreeMap<String, String>) -> Self {
+        Self::with_table(configs, of_brokers, None)
+    }
+
+    /// Like [`Self::of`], for a topic on which a table can depend.
+    pub(crate) fn with_table(
+        configs: &BTreeMap<String, String>,
+        of_brokers: &BTreeMap<String, String>,
+        table: Option<TableUse>,
+    ) -> Self {
+        let own_defaults = own_defaults(configs, of_brokers, table);
+        let own = |name: &str| {
+            let default = || own_defaults.iter().find(|(config, _)| *config == name).map(|(_, value)| *value);
+            configs.get(name).map(String::as_str).or_else(default)
+        };
         let set = |name: &str| {
             let of_broker = || definition(name).and_then(|definition| of_brokers.get(definition.synonym));
-            configs.get(name).or_else(of_broker)
+            own(name).or_else(|| of_broker().map(String::as_str))
         };
-        let text = |name: &str| {
-            let default = definition(name).map_or("", |definition| definition.default);
-            set(name).map_or(default, String::as_str)
-        };
+        let text =
+            |name: &str| set(name).unwrap_or_else(|| definition(name).map_or("", |definition| definition.default));
         let number = |name: &str| {
             let default = definition(name).and_then(|definition| definition.default.parse().ok()).unwrap_or_default();
             set(name).and_then(|value| value.trim().parse::<i64>().ok()).unwrap_or(default)
@@ -191,10 +197,6 @@ impl TopicSettings {
             segment_ms: number("segment.ms"),
             retention_ms: number("retention.ms"),
             retention_bytes: number("retention.bytes"),
-            retention_is_own: RetentionIsOwn {
-                ms: configs.contains_key("retention.ms"),
-                bytes: configs.contains_key("retention.bytes"),
-            },
             sink_hold_ms: number("daybook.sink.hold.ms"),
             delete_retention_ms: number("delete.retention.ms"),
             min_compaction_lag_ms: number("min.compaction.lag.ms"),
@@ -209,12 +211,12 @@ impl TopicSettings {
             mirror_of: configs.get(crate::MIRROR_CONFIG).cloned(),
             key_schema: SchemaSettings::of("key", configs),
             value_schema: SchemaSettings::of("value", configs),
-            validates_constraints: configs
-                .get("daybook.constraint.validation")
+            validates_constraints: own("daybook.constraint.validation")
                 .is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
             debezium_placeholder: configs.get("daybook.debezium.placeholder").filter(|text| !text.is_empty()).cloned(),
             contract: Contract::of(configs),
             dead_letters_enabled: text("errors.deadletterqueue.group.enable").trim().eq_ignore_ascii_case("true"),
+            own_defaults,
         }
     }
 
@@ -252,11 +254,9 @@ impl TopicSettings {
         if self.is_compacted() { self.segment_ms.min(self.max_compaction_lag_ms) } else { self.segment_ms }
     }
 
-    /// The age at which records are deleted, if any. An event topic is a store, so only a limit set on the topic itself
-    /// applies.
+    /// The age at which records are deleted, if any.
     pub fn retention_ms_limit(&self) -> Option<i64> {
-        let applies = self.cleanup_delete && (!self.streams || self.retention_is_own.ms);
-        Some(self.retention_ms).filter(|limit| applies && *limit >= 0)
+        Some(self.retention_ms).filter(|limit| self.cleanup_delete && *limit >= 0)
     }
 
     /// How long after its write compaction and scavenges keep a record for a sink or a view that has not read it.
@@ -297,9 +297,8 @@ impl TopicSettings {
         Some(hold_ms.min(self.max_compaction_lag_ms)).filter(|limit| self.is_compacted() && *limit < i64::MAX)
     }
 
-    /// The bytes that a partition keeps, if there is a limit; see `retention_ms_limit` about event topics.
+    /// The bytes that a partition keeps, if there is a limit.
     pub fn retention_bytes_limit(&self) -> Option<u64> {
-        let applies = self.cleanup_delete && (!self.streams || self.retention_is_own.bytes);
-        u64::try_from(self.retention_bytes).ok().filter(|_| applies)
+        u64::try_from(self.retention_bytes).ok().filter(|_| self.cleanup_delete)
     }
 }

@@ -186,7 +186,8 @@ definitions! {
         "Age at which records that all known readers have read can be compacted before their segment is full. Small \
          batches are then merged too, with any cleanup.policy. -1 turns both off.";
     "daybook.constraint.validation" = "false", Boolean, Accepts::Boolean, "daybook.constraint.validation", true,
-        "Whether a record is refused unless it satisfies the column types, NOT NULL and CHECK of the topic's tables.";
+        "Whether a record is refused unless it satisfies the column types, NOT NULL and CHECK of the topic's tables. \
+         The default is true for a topic that CREATE TABLE has created.";
     "daybook.contract.acknowledge" = "accepted", String, Accepts::OneOf(STAGES), "daybook.contract.acknowledge", true,
         "The lowest stage at which a write is acknowledged. A write that asks for less waits for this stage.";
     "daybook.contract.outage.ms" = "-1", Long, Accepts::WholeOrNone(1, i64::MAX), "daybook.contract.outage.ms", true,
@@ -273,8 +274,8 @@ definitions! {
         "Bytes a partition keeps before its oldest segments are deleted; -1 for no limit. Applies to an event topic \
          only if set on that topic.";
     "retention.ms" = "604800000", Long, Accepts::Whole(-1, i64::MAX), "log.retention.ms", true,
-        "Time a partition keeps records before its oldest segments are deleted; -1 for no limit. Applies to an event \
-         topic only if set on that topic.";
+        "Time a partition keeps records before its oldest segments are deleted; -1 for no limit, which is the \
+         default for an event topic and for the topic of a table.";
     "segment.bytes" = "1073741824", Int, Accepts::Whole(1_048_576, INT_MAX), "log.segment.bytes", true,
         "Size at which a partition begins a new segment file.";
     "segment.index.bytes" = "10485760", Int, Accepts::Whole(4, INT_MAX), "log.index.size.max.bytes", false,

@@ -69,3 +69,21 @@ fn a_description_names_the_tables_that_keep_rows_and_status_reports_a_stalled_on
     let query = stuck["command"].as_str().and_then(|command| command.split('"').nth(1)).expect("a quoted query");
     assert!(server.run(&["sql", "-c", query]).contains("--without-views"));
 }
+
+#[test]
+fn a_producer_cannot_write_a_row_that_its_table_would_refuse() {
+    let data = dir();
+    let server = Server::start(data.path());
+    server.run(&["sql", "-c", "CREATE TABLE items (id int PRIMARY KEY, price int CHECK (price > 0))"]);
+    let produce = |line: &str| server.output(&["produce", "items", "--key-separator", "|"], line.as_bytes());
+
+    for (line, reason) in [(r#"1|{"id":1,"price":-5}"#, "items_price_check"), (r#"item-1|{"id":1}"#, "primary key")] {
+        let output = produce(line);
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    }
+    assert!(produce(r#"{"id":1}|{"id":1,"price":5}"#).status.success());
+    server.run(&["sql", "-c", "UPDATE items SET price = 6"]);
+
+    server.run(&["topic", "alter", "items", "--config", "daybook.constraint.validation=false"]);
+    assert!(produce(r#"2|{"id":2,"price":-5}"#).status.success());
+}

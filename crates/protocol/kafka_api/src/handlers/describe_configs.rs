@@ -114,6 +114,9 @@ fn of_topic(broker: &Broker, catalog: &Catalog, topic: &Topic) -> Vec<Entry> {
         }
 
         let mut synonyms = reported.synonyms(definition.synonym, definition.default);
+        if let Some((name, value)) = topic.settings.own_defaults.iter().find(|(name, _)| *name == definition.name) {
+            synonyms = vec![((*name).to_owned(), (*value).to_owned(), SOURCE_DEFAULT)];
+        }
         if let Some(own) = topic.configs.get(definition.name) {
             synonyms.insert(0, (definition.name.to_owned(), own.clone(), SOURCE_TOPIC));
         }

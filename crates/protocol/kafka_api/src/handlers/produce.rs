@@ -213,7 +213,8 @@ async fn check_request(
 
                 let batch = checker.check(shard, &catalog, topic, data.records.clone(), caller, now).await?;
                 let transaction = transaction_of(&batch, transactional_id.as_ref(), caller.version)?;
-                if topic.settings.validates_constraints {
+                // Apply refuses every batch for a topic that only SQL may write, and its error says why.
+                if topic.settings.validates_constraints && !shard.definitions().is_sql_only(topic.name.as_str()) {
                     check_constraints(broker, topic.name.as_str(), &batch).await?;
                 }
                 waiting.add(route, partition, batch, transaction, replicas);

@@ -33,7 +33,7 @@ use daybook_types::PartitionId;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 
-pub(crate) use self::definitions::{Basis, OWN_TOPIC_KEY};
+pub(crate) use self::definitions::Basis;
 use self::readable::{Readable, is_restricted};
 use crate::context::define_error::permission_denied;
 use crate::context::engine_context::EngineContext;

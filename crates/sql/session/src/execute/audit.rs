@@ -7,10 +7,10 @@ use std::fmt::Display;
 use daybook_auth::{Identity, Resource};
 use daybook_command::{Command, DefinitionChange, DefinitionKind, Privilege};
 use daybook_handle::Definition;
+use daybook_handle::{KEPT_TOPIC_KEY, OWN_TOPIC_KEY, SQL_ONLY_TOPIC_KEY};
 use daybook_sql_catalog::{CatalogItem, RefreshStatus};
 use daybook_types::Lsn;
 
-use crate::authorize::privileges::OWN_TOPIC_KEY;
 use crate::context::engine_context::EngineContext;
 use crate::execute::session_state::SessionState;
 
@@ -61,8 +61,8 @@ pub(super) fn audited_changes(session: &SessionState, command: Command) -> Vec<A
             vec![AuditedChange::with_detail("revoke", name, format!("{} FROM {grantee}", listed(&privileges)))]
         }
         DefinitionChange::SetProperty { key, .. }
-            // These two properties are the server's own marks on the topic of a table.
-            if key == OWN_TOPIC_KEY || key == daybook_handle::SQL_ONLY_TOPIC_KEY =>
+            // These properties are the server's own marks on the topic of a table.
+            if [OWN_TOPIC_KEY, KEPT_TOPIC_KEY, SQL_ONLY_TOPIC_KEY].contains(&key.as_str()) =>
         {
             vec![]
         }

@@ -29,7 +29,7 @@ use daybook_value::type_of_field;
 use daybook_view::table_option_change;
 
 use super::dbt::creates_forgotten_view;
-use super::owner::default_grants_of;
+use super::owner::{default_grants_of, may_keep_topic};
 use super::pending::{change_definition, change_together, commit_pending};
 use super::proposal::wait_for_view;
 use super::reserved_names::{refuse_relation_name, refuse_system_name};
@@ -108,8 +108,14 @@ async fn define_table(
         refuse_ignored_removals(&session.definitions(), &table)?;
     }
     let missed_rows = notice_of_missed_rows(&session.shared, &table.name, &table.topic).filter(|_| table.is_keyed());
-    let kept_rows =
-        session.shared.shard.catalog().topic(&table.topic).and_then(|topic| notice_of_kept_rows(&table, topic));
+    let catalog = session.shared.shard.catalog();
+    let ends_retention = |topic: &Topic| {
+        catalog.has_unchosen_retention(topic)
+            && topic.settings.retention_bytes_limit().is_none()
+            && may_keep_topic(&session.privileges, &table.topic)
+    };
+    let limited = catalog.topic(&table.topic).filter(|topic| !ends_retention(topic));
+    let kept_rows = limited.and_then(|topic| notice_of_kept_rows(&table, topic));
     let text = stored_text(statement.text(), &table.scope);
     let name = table.name.clone();
     let if_not_exists = table.if_not_exists;

@@ -34,14 +34,29 @@ use crate::execute::open_transaction::definition_change::Change;
 use crate::execute::pending::draft::draft_error;
 use crate::execute::session_state::SessionState;
 
-/// Adds the owner after each definition that `changes` create. Every command that creates one passes through here.
+/// Adds the owner, and what follows from its rights, after each definition that `changes` create. Every command that
+/// creates one without a draft passes through here.
 pub(super) fn with_owners(privileges: &Privileges, changes: Vec<DefinitionChange>) -> Vec<DefinitionChange> {
     let with_owner = |change: DefinitionChange| {
-        let owner =
-            if let DefinitionChange::Create(create) = &change { ownership_changes(privileges, create) } else { None };
-        [change].into_iter().chain(owner)
+        let added = match &change {
+            DefinitionChange::Create(create) => [ownership_changes(privileges, create), kept_topic(privileges, create)],
+            _ => [None, None],
+        };
+        [change].into_iter().chain(added.into_iter().flatten())
     };
     changes.into_iter().flat_map(with_owner).collect()
+}
+
+/// Whether a table that this user creates over `topic` lifts the default retention of that topic.
+pub(super) fn may_keep_topic(privileges: &Privileges, topic: &str) -> bool {
+    privileges.identity.allows(Operation::AlterConfigs, Resource::topic(topic))
+}
+
+/// The change that makes a new table keep the records of its topic, if it may.
+fn kept_topic(privileges: &Privileges, create: &CreateDefinition) -> Option<DefinitionChange> {
+    let new = CatalogItem::new(Definition::new(create.kind, create.name.clone(), create.text.clone(), UNCOMMITTED));
+    let topic = new.unkept_topic().filter(|topic| may_keep_topic(privileges, topic))?;
+    Some(new.keep_topic(topic))
 }
 
 /// `None` if the server is the owner.
@@ -79,8 +94,9 @@ pub(super) fn settle_owner(
         _ => return Ok(()),
     };
 
-    if let Some(owner) = owner {
-        draft.annotate(owner).map_err(|error| draft_error(privileges, definitions, error))?;
+    let kept = if let Change::Create(create) = change { kept_topic(privileges, create) } else { None };
+    for added in owner.into_iter().chain(kept) {
+        draft.annotate(added).map_err(|error| draft_error(privileges, definitions, error))?;
     }
 
     let all = Arc::clone(draft.definitions());

@@ -1,6 +1,6 @@
-//! Checks the records of Kafka producers against the constraints of a SQL table. Normally, only SQL writes are checked.
-//! If a topic has the config `daybook.constraint.validation`, the node also sends each produced batch here before it
-//! accepts it.
+//! Checks the records of Kafka producers against the constraints of a SQL table. If a topic has the config
+//! `daybook.constraint.validation`, the node sends each produced batch here before it accepts it. That is the default for a
+//! topic that was created with a table.
 //!
 //! Any reader of a topic can define a table over it. Such a table must not be able to stop the producers, so only some
 //! tables count: see [`EngineContext::validating_tables`].
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::DataType;
 use daybook_account::{Account, Owner};
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
@@ -23,9 +24,11 @@ use daybook_handle::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_record::Record;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
-use daybook_table::{Relation, TableDefinition, UNCOMMITTED_OFFSET};
+use daybook_table::write::{RowError, assign, first_misplaced};
+use daybook_table::{Decoded, Relation, TableDefinition, UNCOMMITTED_OFFSET};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId, PartitionIndex};
+use daybook_value::Zone;
 
 use crate::context::check_constraints::Checks;
 use crate::context::engine_context::EngineContext;
@@ -84,11 +87,12 @@ impl EngineContext {
         for table in tables {
             // A record that is before the watermark violates no constraint, so the decoder must not reject it.
             let table = TableDefinition { watermark: None, ..table.table()?.clone() };
-            let name = table.name.clone();
+            let name = &table.name;
             let checks = self.checks.of(&table)?;
             let partition = PartitionId { topic: topic.id, index: PartitionIndex(0) };
-            let decoded =
-                Relation::table(table).decoder(&self.shard).and_then(|mut decoder| decoder.decode(&records, partition));
+            let decoded = Relation::table(table.clone())
+                .decoder(&self.shard)
+                .and_then(|mut decoder| decoder.decode(&records, partition));
             let decoded = decoded.map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))?;
 
             if let Some(rejected) = decoded.rejected.iter().find(|rejected| rejected.is_invalid()) {
@@ -97,9 +101,16 @@ impl EngineContext {
                 invalid.push((number(rejected.offset), SqlError::new(sqlstate::DATA_EXCEPTION, message)));
             }
             if let Some(checks) = checks
-                && let Some((row, error)) = first_failure(&checks, &decoded.rows, &name).await?
+                && let Some((row, error)) = first_failure(&checks, &decoded.rows, name).await?
             {
                 invalid.push((number(decoded.offsets[row]), error));
+            }
+
+            // A table over another topic only describes the records, whose keys and lengths the producers choose.
+            if table.own_topic.is_some() {
+                let misplaced = first_misplaced(&table, &self.shard, &records, &decoded)?;
+                invalid.extend(misplaced.map(|offset| (number(offset), wrong_key(name))));
+                invalid.extend(too_long(&table, &decoded).map(|(offset, error)| (number(offset), error)));
             }
         }
         Ok(invalid.into_iter().min_by_key(|(record, _)| *record))
@@ -130,6 +141,29 @@ impl EngineContext {
             tokio::task::yield_now().await;
         }
     }
+}
+
+fn wrong_key(table: &str) -> SqlError {
+    let message = format!(
+        "its key is not the primary key of its row in relation \"{table}\"; without a KEY FORMAT, a key must be the text \
+         of its only column, or a JSON object of its columns"
+    );
+    SqlError::new(sqlstate::DATA_EXCEPTION, message)
+}
+
+/// For each column with a declared length, the first record whose text is longer.
+fn too_long(table: &TableDefinition, decoded: &Decoded) -> impl Iterator<Item = (Offset, SqlError)> {
+    let has_texts = |kind: &DataType| match kind {
+        DataType::List(item) => *item.data_type() == DataType::Utf8,
+        other => *other == DataType::Utf8,
+    };
+
+    let columns = table.columns.iter().zip(decoded.rows.columns());
+    let limited = columns.filter(move |(column, _)| column.modifier.is_some() && has_texts(&column.data_type));
+    limited.filter_map(|(column, values)| {
+        let RowError { row, error, .. } = assign(values, column, Zone::UTC).err()?;
+        Some((decoded.offsets[row?], *error))
+    })
 }
 
 /// The first row that violates a constraint, or whose values make one fail, as in a division by zero.

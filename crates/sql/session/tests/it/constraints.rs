@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, StringArray};
+use daybook_command::UpgradeRules;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_session::{Answer, SqlError};
+use daybook_types::RulesVersion;
 
 use crate::harness::{Client, Node};
 use crate::privileges::{secured, user};
@@ -130,6 +132,49 @@ async fn the_batches_of_producers_are_checked() {
 
     let late = [vec![valid; 1500], vec!["{}"]].concat();
     assert_eq!(check(&node, "t", &late).await.unwrap().unwrap().0, 1500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_topic_of_a_table_refuses_the_records_and_keys_that_the_table_would() {
+    let node = Node::start().await;
+    let script = "
+        CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0), s varchar(2)) => CREATE TABLE
+        CREATE TABLE other (id int PRIMARY KEY, n int) FROM TOPIC t ENVELOPE UPSERT => CREATE TABLE";
+    run(&node, script).await;
+    node.shard.propose(UpgradeRules { version: RulesVersion::SAFE_DEFAULTS }).await.unwrap().unwrap();
+    let script = "
+        INSERT INTO other VALUES (1, -1) => 23514
+        INSERT INTO other VALUES (1, 1); INSERT INTO t VALUES (2, 2) => INSERT 0 1";
+    run(&node, script).await;
+
+    // The key of each record is 1.
+    let valid = r#"{"id": 1, "s": "ab"}"#;
+    assert_eq!(check(&node, "t", &[valid, ""]).await, Ok(None));
+    for (value, reason) in [(r#"{"id": 7}"#, "not the primary key"), (r#"{"id": 1, "s": "abc"}"#, "too long")] {
+        let (index, found) = check(&node, "t", &[valid, "", value, valid]).await.unwrap().unwrap();
+        assert!(index == 2 && found.contains(reason), "{index}: {found}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_table_whose_owner_may_alter_the_topic_lifts_its_default_retention() {
+    let (node, _, mut administrator) = secured().await;
+    node.shard.propose(UpgradeRules { version: RulesVersion::SAFE_DEFAULTS }).await.unwrap().unwrap();
+    node.topic("logs").await;
+    let expires = || node.shard.catalog().topic("logs").unwrap().settings.retention_ms_limit().is_some();
+
+    administrator.done("GRANT CREATE ON SCHEMA public TO ann; GRANT READ ON TOPIC logs TO ann").await;
+    user(&node, "ann").done("CREATE TABLE mine (n int) FROM TOPIC logs").await;
+    assert!(expires());
+
+    for create in
+        ["CREATE TABLE logs (n int) FROM TOPIC logs", "BEGIN; CREATE TABLE logs (n int) FROM TOPIC logs; COMMIT"]
+    {
+        administrator.done(create).await;
+        assert!(!expires(), "{create}");
+        administrator.done("DROP TABLE logs").await;
+        assert!(expires(), "{create}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,12 +23,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_handle::{Cut, PartitionCut, ShardClient};
+use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
 
 use crate::write::WritableTable;
-use crate::write::error::{check_interruption, conflict, unreadable};
-use crate::{FoundKeys, KeyVersion, KeysOfRows, LastRecords, TableDefinition};
+use crate::write::error::{check_interruption, conflict, internal, unreadable};
+use crate::{Decoded, FoundKeys, KeyVersion, KeysOfRows, LastRecords, PrimaryKeyFormat, TableDefinition};
 
 /// The SQLSTATE of a lookup that must be repeated when the stored table has reached the snapshot. Clients never get it.
 pub const TABLE_IS_BEHIND: &str = "DB003";
@@ -84,6 +85,36 @@ impl StoredKeys {
 pub fn keys_of_rows(definition: &TableDefinition, shard: &ShardClient) -> Option<KeysOfRows> {
     let table = WritableTable::new(definition, shard).ok().filter(|_| definition.replaces_by_key())?;
     Some(keys_of(Arc::new(table)))
+}
+
+/// The offset of the first of `records` that would be misplaced in a table with its own topic. `decoded` has their rows.
+pub fn first_misplaced(
+    table: &TableDefinition,
+    shard: &ShardClient,
+    records: &[Record],
+    decoded: &Decoded,
+) -> Result<Option<Offset>, SqlError> {
+    let Some((columns, changes)) = table.key_columns().zip(decoded.changes.as_ref()) else { return Ok(None) };
+    let values = Vec::from_iter(columns.iter().map(|at| Arc::clone(decoded.rows.column(*at))));
+    let primary_keys = PrimaryKeyFormat::of_table(table).and_then(|format| format.encode(&values)).map_err(internal)?;
+
+    // Any spelling of the primary key is right.
+    let with_rows = changes.iter().filter_map(|change| Some((change, change.row?)));
+    let mut strays = with_rows.filter(|(change, row)| primary_keys.row(*row).data() != &change.key[..]).peekable();
+    if strays.peek().is_none() {
+        return Ok(None);
+    }
+
+    // So is the key that SQL writes, even if the primary key cannot be read from it.
+    let keys_of_sql = keys_of_rows(table, shard).filter(|_| table.key_format.is_none());
+    let keys_of_sql = keys_of_sql.and_then(|keys_of| keys_of(&decoded.rows));
+    let key_at = |offset: Offset| {
+        let at = records.binary_search_by_key(&offset, |record| record.offset).ok()?;
+        records[at].key.as_ref()
+    };
+    let misplaced =
+        strays.find(|(change, row)| keys_of_sql.as_ref().is_none_or(|keys| Some(&keys[*row]) != key_at(change.offset)));
+    Ok(misplaced.map(|(change, _)| change.offset))
 }
 
 fn keys_of(table: Arc<WritableTable>) -> KeysOfRows {

@@ -15,16 +15,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use daybook_catalog::TableTopics;
 use daybook_command::state_machine::EntryId;
 use daybook_command::{
     ChangeDefinitions, DefinitionChange, DefinitionId, DefinitionKind, DefinitionRefusal, InitProducer, ReserveValues,
     ReservedValues, SOURCE_TRANSACTION_PREFIX, SequenceRefusal,
 };
-use daybook_types::{Lsn, TimestampMs, TransactionalId};
+use daybook_types::{Lsn, RulesVersion, TimestampMs, TopicId, TransactionalId};
 
 use crate::apply::Metadata;
 use crate::apply::state::ShardState;
-use crate::definition::{Definition, Definitions, PUBLIC_SCHEMA, SequencesOfDefinition};
+use crate::definition::{Definition, Definitions, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SequencesOfDefinition};
 
 /// The result of changes that were checked.
 pub(crate) struct DefinitionsAfter {
@@ -126,10 +127,31 @@ impl ShardState {
         changed.filter(|former| after.by_id(former.id).is_none()).for_each(|dropped| sequences.forget(dropped.id));
         drop(sequences);
 
+        // First, so that a reader who sees a new table also finds the defaults of its topic.
+        self.update_table_topics(&after);
         self.derived.definitions.send_modify(|definitions| {
             self.derived.note_change(Metadata::Definitions);
             *definitions = Arc::new(after);
         });
+    }
+
+    /// Gives the topics of the tables in `definitions` their own defaults, and takes these from all other topics.
+    pub(crate) fn update_table_topics(&mut self, definitions: &Definitions) {
+        if self.rules() < RulesVersion::SAFE_DEFAULTS {
+            return;
+        }
+
+        let values = |key: &'static str| {
+            definitions.of_kind(DefinitionKind::Table).filter_map(move |table| table.properties.get(key))
+        };
+        let topics = TableTopics {
+            owned: values(OWN_TOPIC_KEY).filter_map(|id| id.parse().ok().map(TopicId)).collect(),
+            kept: values(KEPT_TOPIC_KEY).cloned().collect(),
+        };
+        // Each change of the catalog makes its readers copy it.
+        if *self.derived.catalog().table_topics() != topics {
+            Arc::make_mut(&mut self.derived.catalog_mut()).set_table_topics(topics);
+        }
     }
 
     fn check_allowed(&self, change: &DefinitionChange) -> Result<(), DefinitionRefusal> {

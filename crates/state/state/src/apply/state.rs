@@ -168,6 +168,7 @@ impl ShardState {
         }
 
         self.set_rules(requested)?;
+        self.update_table_topics(&self.definitions());
         Ok(Ok(()))
     }
 

@@ -18,8 +18,13 @@ const FORMAT_VERSION: u8 = 2;
 
 /// The name by which changes set the owner, the grants and the properties of the schema `public`.
 pub const PUBLIC_SCHEMA: &str = "public.";
-/// The only property that apply interprets. Its value is the name of a topic to which only SQL may write.
+/// The property of a table with the name of its topic, if only SQL may write there.
 pub const SQL_ONLY_TOPIC_KEY: &str = "sql_only_topic";
+/// The property of a table with the id of the topic that was created with it.
+pub const OWN_TOPIC_KEY: &str = "own_topic_id";
+/// The property of a table with the name of the topic that it reads, if its owner was allowed to alter that topic. It
+/// stays if the owner loses that right, so that a `REVOKE` deletes no rows.
+pub const KEPT_TOPIC_KEY: &str = "kept_topic";
 /// The property of a source or a sink that has not been resumed since a *promotion*, in which a standby has taken over
 /// and paused them all. Its value is empty.
 const PAUSED_BY_PROMOTION_KEY: &str = "paused_by_promotion";
@@ -50,7 +55,7 @@ pub struct Definition {
     pub owner: Option<String>,
     /// No set is empty.
     pub grants: BTreeMap<Grantee, BTreeSet<Privilege>>,
-    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`].
+    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`], [`OWN_TOPIC_KEY`] and [`KEPT_TOPIC_KEY`].
     pub properties: BTreeMap<String, String>,
 }
 

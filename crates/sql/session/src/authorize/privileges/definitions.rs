@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use daybook_auth::{Identity, Operation, Privilege, Resource, ResourceType};
 use daybook_connector_statements::sink::unknown_connection;
+use daybook_handle::OWN_TOPIC_KEY;
 use daybook_handle::{Definition, DefinitionKind, connection_name};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
@@ -33,9 +34,6 @@ use super::{INSUFFICIENT_PRIVILEGE, Privileges, resource_of};
 use crate::context::define_error::permission_denied;
 use crate::context::engine_context::EngineContext;
 use crate::context::internal_relations::is_internal;
-
-/// The property of a table that has the id of the topic that was created with it.
-pub(crate) const OWN_TOPIC_KEY: &str = "own_topic_id";
 
 impl EngineContext {
     /// Whether the topic of `table` was created with it. A later topic with the same name can belong to someone else.

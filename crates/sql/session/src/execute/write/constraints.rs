@@ -108,6 +108,10 @@ pub(super) async fn check_for_other_tables(
     let Some(topic) = catalog.topic(topic).filter(|topic| topic.settings.validates_constraints) else {
         return Ok(());
     };
+    // The table that was created with the topic is the only one that counts. This saves a search of all tables.
+    if table.definition.own_topic.is_some() && catalog.table_topics().owned.contains(&topic.id) {
+        return Ok(());
+    }
 
     let mut others = session.shared.validating_tables(&session.definitions(), topic.name.as_str());
     others.retain(|other| other.name != *name);

@@ -30,6 +30,7 @@ impl Fixture {
         self.kv.commit(self.state.take_checkpoint().ops).unwrap();
         let restored = ShardState::restore(&self.kv).unwrap();
         assert_eq!(restored.definitions(), self.state.definitions());
+        assert!(restored.derived.catalog().topics().eq(self.state.derived.catalog().topics()));
 
         // The shard stores partitions in another way than by these operations.
         let hashes = |state: &ShardState| {
@@ -175,4 +176,53 @@ fn a_sequence_belongs_to_its_definition() {
     log.change([dropped(Table, "u")]).unwrap();
     assert_eq!(log.apply(reserve), Err(SequenceRefusal::UnknownDefinition));
     assert_eq!(log.state.derived.inspect_sequences(|all| all.all().count()), 0);
+}
+
+#[test]
+fn the_topic_of_a_table_has_its_own_defaults_from_the_upgrade_until_the_drop() {
+    const WEEK: Option<i64> = Some(604_800_000);
+    let id = |number| TopicId::from_bytes([number; 16]);
+    let topic = |number, name| CreateTopic {
+        id: id(number),
+        name: TopicName::new(name).unwrap(),
+        partitions: 1,
+        configs: vec![],
+    };
+    let mark = |name: &str, key: &str, value: String| SetProperty {
+        name: name.into(),
+        key: key.into(),
+        value: Some(value),
+        must_exist: vec![],
+    };
+    // The retention and the validation of both topics.
+    let settings = |fixture: &Fixture| {
+        let catalog = fixture.state.derived.catalog();
+        let both = ["own", "read"].map(|name| &catalog.topic(name).unwrap().settings);
+        both.map(|settings| (settings.retention_ms_limit(), settings.validates_constraints))
+    };
+
+    let mut fixture = Fixture::new();
+    fixture.apply(topic(1, "own")).unwrap();
+    fixture.change([create(Table, "a", &[]), mark("a", OWN_TOPIC_KEY, id(1).0.to_string())]).unwrap();
+    fixture.change([create(Table, "b", &[]), mark("b", KEPT_TOPIC_KEY, "read".into())]).unwrap();
+    fixture.apply(topic(2, "read")).unwrap();
+    assert_eq!(settings(&fixture), [(WEEK, false), (WEEK, false)]);
+
+    fixture.apply(UpgradeRules { version: RulesVersion::SAFE_DEFAULTS }).unwrap();
+    assert_eq!(settings(&fixture), [(None, true), (None, false)]);
+
+    for (value, limit) in [(Some("5"), Some(5)), (None, None)] {
+        for number in [1, 2] {
+            let changes = vec![("retention.ms".to_owned(), value.map(str::to_owned))];
+            fixture.apply(AlterTopicConfigs { id: id(number), changes }).unwrap();
+        }
+        assert_eq!(settings(&fixture), [(limit, true), (limit, false)]);
+    }
+
+    let resource = ConfigResource { kind: ResourceKind::Broker, name: String::new() };
+    fixture.apply(AlterConfigs { resource, changes: vec![("log.retention.ms".into(), Some("9".into()))] }).unwrap();
+    assert_eq!(settings(&fixture), [(None, true), (Some(9), false)]);
+
+    fixture.change([dropped(Table, "a")]).unwrap();
+    assert_eq!(settings(&fixture), [(Some(9), false), (Some(9), false)]);
 }

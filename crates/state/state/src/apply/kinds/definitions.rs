@@ -35,7 +35,9 @@ impl Kind for DefinitionsKind {
         scan(kv, Space::Definitions, |name: String, value| Definition::decode(name, value).map(|each| all.push(each)))?;
         let public = get_meta(kv, PUBLIC_SCHEMA_KEY, |value| Definition::decode(PUBLIC_SCHEMA.to_owned(), value))?;
 
-        state.derived.definitions.send_replace(Arc::new(Definitions::from_stored(all, public)));
+        let definitions = Definitions::from_stored(all, public);
+        state.update_table_topics(&definitions);
+        state.derived.definitions.send_replace(Arc::new(definitions));
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use daybook_catalog::Topic;
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind};
-use daybook_handle::SQL_ONLY_TOPIC_KEY;
+use daybook_handle::{OWN_TOPIC_KEY, SQL_ONLY_TOPIC_KEY};
 use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{CatalogItem, ResultColumn, ResultTable, retain_change};
 use daybook_statement::QueryStatement;
@@ -22,7 +22,6 @@ use daybook_types::{TopicId, TopicName};
 
 use super::columns::result_columns;
 use super::refresh_view;
-use crate::authorize::privileges::OWN_TOPIC_KEY;
 use crate::authorize::row_security::refuse_stored_result;
 use crate::execute::answer::{Answer, done};
 use crate::execute::create_and_drop::check_select;
