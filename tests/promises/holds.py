@@ -20,6 +20,7 @@ SETTINGS = {
     "distance.interval_ms": 100,
     "distance.stall_ms": 1000,
 }
+WEEK_MS = 7 * 24 * 60 * 60 * 1000
 COMPACTED = ("cleanup.policy=compact", "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0")
 WAIT = f"WAIT FOR SINK out TIMEOUT {WAIT_MS_MAX}"
 IS_LOST = "SELECT status = 'lost' FROM daybook.readers WHERE name = '{}'"
@@ -126,6 +127,8 @@ def test_retention_waits_for_sinks_that_have_never_run():
         for name, relation in (inputs | {"trimmed": "TOPIC trimmed"}).items():
             other.sql(f"CREATE SINK {name} FROM {relation} INTO TOPIC (topic = '{name}_copy')")
         topics["trimmed"].configure("daybook.sink.hold.ms=0")
+        for name in inputs:
+            topics[name].configure("daybook.sink.hold.ms=-1")
         for name in (*inputs, "trimmed", "control"):
             topics[name].configure("retention.ms=1")
         app.wait_for_rows("SELECT topic FROM daybook.partitions WHERE start_offset > 0", [("control",), ("trimmed",)])
@@ -242,9 +245,9 @@ def test_a_scavenge_passes_a_sink_at_the_limit_of_its_hold():
 def test_holds_end_by_default_a_week_after_the_write():
     with Deployment(settings=SETTINGS) as app:
         people = paused_copy(app)
-        clicks = Topic(app, "clicks", "segment.ms=1", "retention.ms=1")
+        clicks = Topic(app, "clicks", "segment.ms=1", f"retention.ms={WEEK_MS // 2}")
         app.sql("CREATE SINK archive FROM TOPIC clicks INTO TOPIC (topic = 'archive')", "WAIT FOR SINK archive", "ALTER SINK archive PAUSE")
-        # An old timestamp does not shorten the hold.
+        # The hold doubles the retention, and an old timestamp does not shorten it.
         for topic in (people, clicks):
             topic.producer.produce(topic.name, None, "ann", timestamp=1000)
             topic.fill()

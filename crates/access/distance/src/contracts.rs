@@ -122,8 +122,7 @@ impl Sample {
         for reader in readers {
             for part in &reader.topics {
                 let Some((window, outage)) = outages.get(&part.topic) else { continue };
-                let check =
-                    check_reader(&window.for_reader(reader.kind, self.has_access_rules), *outage, &part.distance);
+                let check = check_reader(&window.for_reader(reader.kind), *outage, &part.distance);
                 checks.push(ContractCheck {
                     reader_kind: Some(reader.kind),
                     reader: Some(reader.name.clone()),

@@ -28,8 +28,6 @@ pub trait Distances: Send + Sync {
 pub struct Sample {
     pub time_ms: i64,
     pub node: NodeLoad,
-    /// It decides how long retention waits for sinks by default.
-    pub has_access_rules: bool,
     /// By name.
     pub topics: Vec<TopicLoad>,
     /// Worst first.

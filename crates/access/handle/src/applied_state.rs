@@ -66,17 +66,6 @@ impl ShardHandle {
         self.derived.access()
     }
 
-    /// Whether a rule, a grant or an ownership gives rights to a user other than an administrator.
-    pub fn has_access_rules(&self) -> bool {
-        let access = self.access();
-        let definitions = self.definitions();
-        let is_ordinary =
-            |name: &str| access.is_role(name) || access.user(name).is_some_and(|user| !user.administrator);
-
-        let mut all = definitions.all_with_public_schema();
-        access.has_rules() || all.any(|each| !each.grants.is_empty() || each.owner.as_deref().is_some_and(is_ordinary))
-    }
-
     /// Watches the users, tokens and rules.
     pub fn watch_access(&self) -> watch::Receiver<Arc<AccessState>> {
         self.derived.watch_access()

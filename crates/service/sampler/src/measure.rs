@@ -40,7 +40,6 @@ pub(crate) struct Measurement<'a> {
     pub shards: &'a Shards,
     pub catalog: &'a Catalog,
     pub partitions: &'a HashMap<PartitionId, Partition>,
-    pub has_access_rules: bool,
     pub schedule: Schedule,
     pub timing: Timing,
     /// The time of the last sample.
@@ -226,13 +225,13 @@ impl Measurement<'_> {
         // shortest of them, after which an unread record can be removed anyway.
         if seen.kind.holds_retention() {
             let settings = &topic.settings;
-            let by_timestamps = settings.sink_retention_ms_limit(self.has_access_rules);
+            let by_timestamps = settings.sink_retention_ms_limit();
             let limits = [
                 settings.compaction_hold_ms_limit(),
                 settings.hold_ms_limit().filter(|_| settings.is_compacted() || settings.streams),
-                // If `by_timestamps` is reached first, it is used as `retention.age` below instead. That forecast
+                // If there is a limit `by_timestamps`, it is used as `retention.age` below instead. That forecast
                 // follows the segments, and so is more exact.
-                settings.retention_hold_ms_limit().filter(|limit| by_timestamps.is_none_or(|other| *limit < other)),
+                settings.retention_hold_ms_limit().filter(|_| by_timestamps.is_none()),
             ];
             hold = limits.into_iter().flatten().min().map(seconds);
             retention.age = by_timestamps.map(seconds);

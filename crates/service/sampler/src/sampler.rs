@@ -269,12 +269,10 @@ impl SamplerInner {
         let mut flows = Vec::new();
         let observations = self.observe(memory, &mut flows);
 
-        let has_access_rules = shards.of_metadata().has_access_rules();
         let mut measurement = Measurement {
             shards,
             catalog: &catalog,
             partitions: &memory.partitions,
-            has_access_rules,
             schedule: self.schedule(),
             timing,
             previous: previous.unwrap_or(timing.now),
@@ -291,7 +289,7 @@ impl SamplerInner {
 
         let time_ms = (timing.now * 1000.0) as i64;
         let node = self.parts.node.load();
-        Sample { time_ms, node, has_access_rules, topics, readers, stuck: measurement.stuck, flows }
+        Sample { time_ms, node, topics, readers, stuck: measurement.stuck, flows }
     }
 
     /// Collects the present position of each reader. `flows` receives what each view, sink, source and subscription

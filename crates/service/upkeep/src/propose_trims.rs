@@ -55,7 +55,6 @@ impl Worker {
     /// Checks the partitions that are stored in `shards`, and proposes their new starts through `leader`.
     fn retain_in(&self, shards: &[ShardId], leader: &ShardHandle, checked: &mut Checked) -> Result<(), CleanerError> {
         let shard_of = |id| self.shard.placement(id).map_or(self.shard.id(), |placement| placement.shard);
-        let has_access_rules = self.shard.has_access_rules();
         // The holds depend on the configs, so they must not be older than these.
         let catalog = self.shard.catalog();
         let holds = self.hold_list();
@@ -67,7 +66,7 @@ impl Worker {
             if limits.is_none() || lifted.contains(&topic.id) {
                 continue;
             }
-            let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(has_access_rules), ..limits };
+            let for_sinks = Limits { age_ms: topic.settings.sink_retention_ms_limit(), ..limits };
             for id in topic.partition_ids().filter(|id| shards.contains(&shard_of(*id))) {
                 // Asking for the tables of a topic can be slow, so that is done only if retention would remove records.
                 // This first call ignores all holds.

@@ -274,21 +274,18 @@ impl TopicSettings {
     }
 
     /// Like [`Self::hold_ms_limit`], for retention.
+    ///
+    /// A user who may only read the topic can have a sink of it. So by default, a hold at most doubles the retention.
     pub fn retention_hold_ms_limit(&self) -> Option<i64> {
-        Some(self.retention_ms_limit()?.saturating_add(self.hold_ms_limit()?))
+        let retention_ms = self.retention_ms_limit()?;
+        let hold_ms = self.hold_ms_limit()?;
+        Some(retention_ms.saturating_add(if self.sink_hold_ms == -2 { hold_ms.min(retention_ms) } else { hold_ms }))
     }
 
-    /// The age by their timestamps at which records are deleted although a sink has not delivered them, if any.
-    ///
-    /// With access rules, a user who may not alter the topic can have a sink of it. So the default is then lower.
-    pub fn sink_retention_ms_limit(&self, has_access_rules: bool) -> Option<i64> {
-        let retention_ms = self.retention_ms_limit()?;
-        let hold_ms = match self.sink_hold_ms {
-            -2 if has_access_rules => retention_ms,
-            ..0 => return None,
-            hold_ms => hold_ms,
-        };
-        Some(retention_ms.saturating_add(hold_ms))
+    /// The age by their timestamps at which records are deleted although a sink has not delivered them. There is none
+    /// unless a user has set a limit.
+    pub fn sink_retention_ms_limit(&self) -> Option<i64> {
+        self.retention_hold_ms_limit().filter(|_| self.sink_hold_ms >= 0)
     }
 
     /// The age by their timestamps at which records are compacted although a sink or a view has not read them, if any.

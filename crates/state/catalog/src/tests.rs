@@ -202,3 +202,13 @@ fn data_that_an_erasure_cannot_remove_is_followed_to_the_end() {
     let letters = Vec::from_iter(catalog.letter_topics("people").iter().map(|topic| topic.name.to_string()));
     assert_eq!(letters, ["letters", "letters_of_letters"]);
 }
+
+#[test]
+fn a_reader_holds_a_record_for_its_retention_again_and_at_most_a_week() {
+    const DAY: i64 = 24 * 60 * 60 * 1000;
+    for (retention, held) in [(DAY, 2 * DAY), (7 * DAY, 14 * DAY), (30 * DAY, 37 * DAY)] {
+        let settings =
+            TopicSettings::of(&[("retention.ms".to_owned(), retention.to_string())].into(), &BTreeMap::new());
+        assert_eq!((settings.retention_hold_ms_limit(), settings.sink_retention_ms_limit()), (Some(held), None));
+    }
+}

@@ -210,7 +210,7 @@ definitions! {
         "The JSON-LD context that converts the data of published events into RDF, as a JSON object or a URL.";
     "daybook.sink.hold.ms" = "-2", Long, Accepts::Whole(-2, i64::MAX), "daybook.sink.hold.ms", true,
         "How long retention, compaction and scavenges wait for a sink or a view that has not read a record; -1 for no limit. \
-         -2 means 7 days, but retention waits at most retention.ms if the server has access rules.";
+         -2 means 7 days, but retention waits at most retention.ms.";
     "daybook.spread" = "false", Boolean, Accepts::Boolean, "daybook.spread", true,
         "Whether new records are stored in data shards instead of on every member. It cannot be turned off again.";
     "daybook.streams" = "false", Boolean, Accepts::Boolean, "daybook.streams", true,

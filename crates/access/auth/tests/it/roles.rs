@@ -57,7 +57,6 @@ async fn owners_and_grants_give_privileges_until_they_change() {
     change(vec![DefinitionChange::Create(create), bob.acting_as("sales").unwrap().ownership_of("t").unwrap()]).await;
     assert!(bob.owns(&table()) && !bob.acting_as("staff").unwrap().has_any_privilege(&table()));
     assert_eq!(access.owner_of(&table()).roles(), ["staff"]);
-    assert!(shard.has_access_rules());
 
     let grantee = Grantee::Named("staff".into());
     let privileges = vec![Privilege::Select];

@@ -66,9 +66,6 @@ fn a_sink_has_the_window_for_which_retention_waits() {
     let mut sample = sample(Some(150.0));
     sample.readers[0].kind = ReaderKind::Sink;
     let configs = "daybook.contract.outage.ms=100000 retention.ms=100000";
-    assert_eq!(worst(&sample, configs).result, Met);
-
-    sample.has_access_rules = true;
     let check = worst(&sample, configs);
     assert_eq!((check.result, check.available_seconds), (Missed, Some(200.0)));
     assert_eq!(worst(&sample, &format!("{configs} {}", check.fix.unwrap())).result, Met);

@@ -53,15 +53,12 @@ impl<'a> Window<'a> {
     }
 
     /// The window as it applies to one kind of reader. It can be longer for sinks, views and tables, because retention
-    /// by age waits for them up to a limit. The default of that limit is lower with access rules, because a user who
-    /// may not alter the topic can then have a sink of it.
-    pub fn for_reader(&self, kind: ReaderKind, has_access_rules: bool) -> Self {
+    /// by age waits for them up to a limit.
+    pub fn for_reader(&self, kind: ReaderKind) -> Self {
         let mut limits = self.limits.clone();
         if kind.holds_retention() {
             limits.retain(|limit| limit.config != "retention.ms");
-            let settings = self.topic.settings;
-            let held_ms = [settings.sink_retention_ms_limit(has_access_rules), settings.retention_hold_ms_limit()];
-            let held_ms = held_ms.into_iter().flatten().min();
+            let held_ms = self.topic.settings.retention_hold_ms_limit();
             limits.extend(held_ms.map(|ms| by_time("daybook.sink.hold.ms", ms)));
             limits.sort_by(|left, right| left.seconds.total_cmp(&right.seconds));
         }

@@ -17,6 +17,7 @@ use daybook_world::RealClock;
 use crate::history::compaction::{Log, partition, propose};
 
 const DELETE: (&str, &str) = ("cleanup.policy", "delete");
+const AN_HOUR: (&str, &str) = ("retention.ms", "3600000");
 
 async fn fill(log: &mut Log, batches: usize) {
     let record = || (None, Some(Bytes::from(vec![7; 900])));
@@ -134,10 +135,11 @@ async fn retention_waits_for_a_sink_up_to_the_limits_of_size_and_hold() {
         (("retention.bytes", "-1"), false, 1..=13),
         (("retention.bytes", "15000"), false, 14..=33),
         (("daybook.sink.hold.ms", "1000"), false, 34..=40),
-        (("retention.bytes", "-1"), true, 34..=40),
+        (("retention.bytes", "-1"), true, 1..=13),
         (("daybook.sink.hold.ms", "-1"), true, 1..=13),
     ] {
-        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), config]).await;
+        // The timestamps of the records are older than any limit, but their writes are not.
+        let mut log = Log::open(1, &[DELETE, AN_HOUR, config]).await;
         fill(&mut log, 20).await;
 
         if has_rule {
@@ -186,7 +188,7 @@ async fn retention_waits_for_a_table_without_a_limit_and_for_a_view_as_for_a_sin
         (("retention.bytes", "15000"), 14..=33),
         (("daybook.sink.hold.ms", "1000"), 34..=40),
     ] {
-        let mut log = Log::open(1, &[DELETE, ("retention.ms", "1000"), config]).await;
+        let mut log = Log::open(1, &[DELETE, AN_HOUR, config]).await;
         fill(&mut log, 20).await;
         log = log.restart().await;
 
