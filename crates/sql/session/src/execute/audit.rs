@@ -6,8 +6,7 @@ use std::fmt::Display;
 
 use daybook_auth::{Identity, Resource};
 use daybook_command::{Command, DefinitionChange, DefinitionKind, Privilege};
-use daybook_handle::Definition;
-use daybook_handle::{KEPT_TOPIC_KEY, OWN_TOPIC_KEY, SQL_ONLY_TOPIC_KEY};
+use daybook_handle::{Definition, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, SQL_ONLY_TOPIC_KEY};
 use daybook_sql_catalog::{CatalogItem, RefreshStatus};
 use daybook_types::Lsn;
 

@@ -57,11 +57,6 @@ impl AccessState {
         !self.users.is_empty()
     }
 
-    /// Whether any access rule exists. If not, users have only the rights that definitions give them.
-    pub fn has_rules(&self) -> bool {
-        self.acls().next().is_some()
-    }
-
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
     }
