@@ -255,8 +255,7 @@ impl Environment {
         } else {
             topic_target::prepare(&self.shard, &sink.name, &specs[0], &inputs).await?;
         }
-        // A query of all events reads the topic of the sink only when that exists.
-        self.refuse_cycle(sink)?;
+        daybook_view::refuse_cycle(&sink.name, &self.views.definitions(), &self.shard.catalog())?;
         Ok(None)
     }
 

@@ -43,7 +43,7 @@ use daybook_connector_api::sink::{
 };
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::sink::events::{CATEGORY_OPTION, CAUSE_POSITION_COLUMN, CYCLE_OPTION};
-use daybook_handle::{Definitions, Located, ShardClient};
+use daybook_handle::{Located, ShardClient};
 use daybook_record::event::{StreamName, push};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
 use daybook_sql_catalog::Binding;
@@ -56,6 +56,7 @@ use uuid::Uuid;
 use self::causes::{CAUSE_TOPIC_OPTION, Causes, check_cause_topic};
 pub(crate) use self::rows::check_columns;
 use self::rows::{DerivedEvent, EventRows};
+use crate::cycles::CycleCheck;
 use crate::fault::Fault;
 use crate::progress::{SinkLog, from_json, to_json};
 use crate::runner::Environment;
@@ -75,7 +76,6 @@ const TOMBSTONED: &str = "its stream was permanently deleted, so the row can onl
 type EventOfRow = Result<Option<DerivedEvent>, String>;
 
 pub(crate) struct EventTarget {
-    environment: Arc<Environment>,
     log: SinkLog,
     sink: SinkDefinition,
     view: ViewHandle,
@@ -84,8 +84,7 @@ pub(crate) struct EventTarget {
     inputs: DerivedFrom,
     /// Whether each event has only data of the stream or the key that it names as its cause.
     has_one_cause: bool,
-    /// The definitions in which the sink was last found to be in no forbidden cycle.
-    checked_definitions: Arc<Definitions>,
+    cycles: CycleCheck,
     /// The number of this connection of the sink.
     epoch: Epoch,
     stored: StoredPosition,
@@ -162,7 +161,7 @@ async fn create_topic(shard: &ShardClient, name: TopicName) -> Result<(), Fault>
 
 impl EventTarget {
     pub async fn connect(
-        environment: Arc<Environment>,
+        environment: &Environment,
         log: SinkLog,
         sink: &SinkDefinition,
         plan: &SinkPlan,
@@ -174,20 +173,18 @@ impl EventTarget {
         let inputs = derived_from(&log.shard, plan);
 
         let topic = prepare(&log.shard, sink, &plan.topics).await?;
-        let checked_definitions = log.shard.definitions();
-        environment.refuse_cycle(sink)?;
+        let cycles = CycleCheck::begin(environment, &sink.name)?;
 
         let definitions = environment.views.definitions();
         let origin = definitions.get(&sink.view_name()).and_then(|view| Binding::of(view).origin);
         let state = origin.ok_or(Fault::Incomplete)?.state;
         Ok(Self {
             has_one_cause: environment.views.rows_have_one_cause(sink)?,
-            environment,
             log,
             sink: sink.clone(),
             view,
             inputs,
-            checked_definitions,
+            cycles,
             epoch: Epoch::default(),
             stored: StoredPosition {
                 topic: topic.id,
@@ -232,16 +229,6 @@ impl EventTarget {
              again since then, so it cannot tell which of them are missing; check the events of those causes, then drop \
              the sink and create it again, which omits each row whose cause has an event with that stream and type"
         )))
-    }
-
-    /// A statement that does not concern this sink can close a cycle, for example by giving a view a changelog topic.
-    fn refuse_new_cycle(&mut self) -> Result<(), Fault> {
-        let definitions = self.log.shard.definitions();
-        if !Arc::ptr_eq(&definitions, &self.checked_definitions) {
-            self.environment.refuse_cycle(&self.sink)?;
-            self.checked_definitions = definitions;
-        }
-        Ok(())
     }
 
     /// The topics from which the view has computed its rows.
@@ -372,7 +359,7 @@ impl Target for EventTarget {
     }
 
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
-        self.refuse_new_cycle()?;
+        self.cycles.repeat().map_err(Fault::from)?;
         self.begin_state_if_recomputed(batch.lsn)?;
         let is_retry = batch.is_parked.contains(&true);
         // A retry of parked rows does not move the position within the batch.

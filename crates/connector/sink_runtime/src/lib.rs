@@ -22,7 +22,8 @@
 //! - Refused rows: `parking`; records that were removed before they were read: `lost_records`
 //! - `VERIFY`: `upserts/verify`, `target_rows`
 //! - Topics of this cluster as targets: `topic_target`, `view_changelog`
-//! - Event streams of this cluster as targets: `event_target`; events that would reach their own input: `cycles`
+//! - Event streams of this cluster as targets: `event_target`
+//! - Records and events that would reach their own input: `cycles`
 //! - Targets that have lost rows: `upserts/check_target`, `writer/check_target`
 //! - Targets that are ahead of a restored log: `runner/after_restore`
 //! - Local directories that the members do not share: `local_claims`

@@ -314,10 +314,13 @@ impl Runner {
         let target = match kind {
             Some(kind) => connect(kind, specs).await?,
             None if self.sink.appends_events() => {
-                let target = EventTarget::connect(Arc::clone(&environment), log, &self.sink, &plans[0]).await?;
+                let target = EventTarget::connect(&environment, log, &self.sink, &plans[0]).await?;
                 SeparateTargets::of_one(Box::new(target))
             }
-            None => SeparateTargets::of_one(Box::new(TopicTarget::connect(log, specs.remove(0), &plans[0]).await?)),
+            None => {
+                let target = TopicTarget::connect(&environment, log, specs.remove(0), &plans[0]).await?;
+                SeparateTargets::of_one(Box::new(target))
+            }
         };
 
         // A view keeps its changes only from the position of the whole sink on, so an omitted table can lose them. A

@@ -36,9 +36,11 @@ use daybook_value::{JsonRows, JsonStyle};
 use daybook_view::{LSN_HEADER, SinkFeed, SinkPlan, ViewHandle, create_output_topic, is_changelog_record};
 use serde::{Deserialize, Serialize};
 
+use crate::cycles::CycleCheck;
 use crate::fault::Fault;
 use crate::progress::{DeliveryProgress, SinkLog, from_json, to_json};
 use crate::records::{self, NewRecord, stable_end};
+use crate::runner::Environment;
 use crate::view_changelog::end_offsets;
 
 pub(crate) const OPTIONS: &[&str] = &["topic", "partitions", "format", "overwrite", CYCLE_OPTION];
@@ -65,6 +67,7 @@ pub(crate) struct TopicTarget {
     spec: TargetSpec,
     log: SinkLog,
     encoder: RecordEncoder,
+    cycles: Option<CycleCheck>,
     epoch: Epoch,
     stored: StoredPosition,
     is_changelog: bool,
@@ -180,7 +183,14 @@ fn bytes_of(record: &NewRecord) -> usize {
 }
 
 impl TopicTarget {
-    pub async fn connect(log: SinkLog, mut spec: TargetSpec, plan: &SinkPlan) -> Result<Self, Fault> {
+    pub async fn connect(
+        environment: &Environment,
+        log: SinkLog,
+        mut spec: TargetSpec,
+        plan: &SinkPlan,
+    ) -> Result<Self, Fault> {
+        // A changelog can be a part of any cycle.
+        let cycles = log.of_view.is_none().then(|| CycleCheck::begin(environment, &log.name)).transpose()?;
         let view = if let SinkFeed::View(keyed) = &plan.feed { Some(keyed.view.clone()) } else { None };
         // The registered schema of a view's changelog says which columns are never NULL.
         if let Some(view) = view.as_ref().filter(|_| log.of_view.is_some()) {
@@ -208,6 +218,7 @@ impl TopicTarget {
             spec,
             log,
             encoder,
+            cycles,
             epoch: Epoch::default(),
             stored: StoredPosition { topic: topic.id, partitions: topic.partitions, position: None },
             is_changelog: plan.keys.is_changelog(),
@@ -315,6 +326,7 @@ impl TopicTarget {
         let catalog = self.log.shard.catalog();
         let topic = catalog.topic_by_id(self.stored.topic).ok_or_else(deleted)?;
         refuse_validating_topic(topic)?;
+        self.cycles.as_mut().map_or(Ok(()), CycleCheck::repeat)?;
 
         // A view of all events can have begun to read another topic.
         let from = self.view.as_ref().map(|view| view.derived_from(Derivation::Rows));

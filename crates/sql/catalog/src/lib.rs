@@ -15,6 +15,7 @@
 //! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
 //!   `policies`, `table_retain`, `kept_topics` and `conversion`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
+//! - Which views and sinks a topic reaches: `topic_readers`.
 //! - Which columns a definition reads, and how it is shown after a migration: `bound_columns`.
 //! - The functions that the defaults of a table call: `defaults`. The enums of captured databases: `enums`.
 //! - The collation of the database from which a relation is computed: `default_collation`.
@@ -39,6 +40,7 @@ mod scheduled;
 mod sink_options;
 mod sink_tables;
 mod table_retain;
+mod topic_readers;
 
 pub use attributes::{stored_text, without_attributes};
 pub use binding::{Binding, BoundInput, BoundType, Content, Origin, UNCOMMITTED};
@@ -54,3 +56,4 @@ pub use members_option::{MEMBERS_OPTION, check_label, label_change, label_of_ind
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
 pub use scheduled::{REFRESH_OPTION, RefreshStatus, ResultColumn, ResultTable, shown_kind};
 pub use table_retain::{retain_change, retain_of};
+pub use topic_readers::ReadTopics;

@@ -165,6 +165,7 @@ impl Draft {
         self.refuse_shared_watermarks()?;
         self.refuse_scheduled_policy_inputs()?;
         self.refuse_lost_columns()?;
+        crate::refuse_new_cycles(&self.base, &self.definitions, &self.views.shard().catalog())?;
         self.refuse_lost_names()
     }
 

@@ -40,6 +40,7 @@
 //! | What queries read during a large step or a migration | `frozen.rs`, `frozen/` |
 //! | Subscriptions, and which writes wake them | `subscription/` |
 //! | What a sink reads | `sink_input/`, `changelog.rs`; for a result that only grows, `sink_batch_marks.rs` and `sink_outbox.rs` |
+//! | Whether a sink can read its own records | `cycles.rs` |
 //! | **The stored parts** | `published.rs`; the rows in `result.rs` and `row_codec.rs`; indexes in `index/` |
 //! | Tables with keys, and `row_versions` | `table/` |
 //! | What a migration does to the rows of its table | `table/migration.rs`, `table/dropped_values.rs`, `table/rewrite.rs` |
@@ -57,6 +58,7 @@ mod columns;
 mod compiled;
 mod contained_events;
 mod cost;
+mod cycles;
 mod definition;
 mod delay;
 mod difference;
@@ -126,6 +128,7 @@ pub use changelog::{
 pub use checkpoint::is_table_before;
 pub use chunks::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
 pub use cost::CostPart;
+pub use cycles::{refuse_cycle, refuse_new_cycles};
 pub use daybook_sql_catalog::SqlCatalog;
 pub use definition::ViewDefinition;
 pub use delay::Delay;

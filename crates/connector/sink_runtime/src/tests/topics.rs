@@ -104,6 +104,33 @@ async fn a_cycle_of_topics_needs_the_permission_of_each_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_view_cannot_close_a_cycle() {
+    let mut node = Node::start().await;
+    for statement in [
+        "CREATE TOPIC a WITH (cleanup.policy = 'compact')",
+        "CREATE SINK forth FROM TOPIC a INTO TOPIC (topic = 'b')",
+        "CREATE TABLE b (v text) FROM TOPIC b",
+        "CREATE VIEW input AS SELECT v FROM t",
+    ] {
+        node.sql(statement).await;
+    }
+    let counts = |input: &str| {
+        format!("CREATE MATERIALIZED VIEW m WITH (topic = 'a') AS SELECT v, count(*) FROM {input} GROUP BY v")
+    };
+
+    let error = node.try_sql(&counts("b")).await.unwrap_err();
+    assert!(error.message.contains("cycle"), "{error}");
+
+    node.sql(&counts("input")).await;
+    let replace = "CREATE OR REPLACE VIEW input AS SELECT v FROM b";
+    let error = node.try_sql(replace).await.unwrap_err();
+    assert!(error.message.contains("cycle"), "{error}");
+
+    node.sql("ALTER SINK forth SET (allow_cycle = 'true')").await;
+    node.sql(replace).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn upserts_delete_the_keys_of_another_writer_only_on_request() {
     let mut node = Node::start().await;
     node.sql("CREATE TABLE other (id int PRIMARY KEY)").await;

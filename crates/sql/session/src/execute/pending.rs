@@ -30,10 +30,10 @@ use std::sync::Arc;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal};
 use daybook_query::SqlError;
-use daybook_sql_catalog::{CatalogItem, SqlCatalog};
+use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED};
 use daybook_text::{is_temporary, sqlstate};
 use daybook_types::Lsn;
-use daybook_view::DraftError;
+use daybook_view::{DraftError, refuse_new_cycles};
 
 use self::draft::{Outcome, current_draft, draft_error, publish_pending, take_pending, without_names};
 use self::rebase::rebased_changes;
@@ -94,6 +94,7 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
     let applied = match change {
         Change::Create(create) => {
             check_new_definition(&session.privileges, &session.definitions(), &create)?;
+            refuse_cycle_of_changelog(session, &create)?;
             // The catalog in which the names of the statement were resolved.
             let base = session.request.resolved_with.upgrade().unwrap_or_else(|| session.definitions());
             let expected = basis_of(&create, &base);
@@ -114,6 +115,19 @@ pub(super) async fn change_definition(session: &mut SessionState, change: Change
     session.saw(lsn).await;
     explain_placement(&session.privileges, &session.at, &before);
     Ok(outcome)
+}
+
+/// A draft has this check for all changes. Of those that need no draft, only a view with a changelog can close a cycle.
+fn refuse_cycle_of_changelog(session: &SessionState, create: &CreateDefinition) -> Result<(), SqlError> {
+    if create.kind != DefinitionKind::MaterializedView {
+        return Ok(());
+    }
+
+    let before = session.definitions();
+    let mut after = SqlCatalog::clone(&before);
+    // If the change fails here, the log refuses it too, and the client gets that error.
+    let _ = after.change(&DefinitionChange::Create(create.clone()), UNCOMMITTED, Default::default());
+    refuse_new_cycles(&before, &after, &session.shared.shard.catalog())
 }
 
 /// The command that makes `changes` if the `expected` definitions are still those of `base`.
