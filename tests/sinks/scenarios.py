@@ -220,7 +220,14 @@ def ownership(test):
 
 @scenario("upserts")
 def recreated(test):
-    """A new sink takes over the target of a dropped one, and can load it again."""
+    """A new sink takes over the target of a dropped one only on request, and can load it again."""
+    def recreate(sink):
+        # The receiver of a webhook has no owner.
+        if sink.target.kind == "webhook":
+            return sink.create()
+        test.refused("would delete", sink.target, table)
+        return sink.create(overwrite="true")
+
     table = test.table()
     table.fill(range(10))
     test.sinks_of(table)
@@ -228,7 +235,7 @@ def recreated(test):
 
     test.each(lambda sink: test.daybook.sql(f"DROP SINK {sink.name}"))
     table.fill(range(5, 15))
-    test.each(lambda sink: sink.create())
+    test.each(recreate)
     test.compare()
 
     test.each(lambda sink: sink.alter("RELOAD"))

@@ -127,6 +127,8 @@ pub struct TargetSpec {
     /// Differs from that of an earlier sink with the same name.
     pub id: Uuid,
     pub name: String,
+    /// Whether the sink has never claimed a target. No row there is its own, even if the target's owner has its name.
+    pub is_new: bool,
     pub mode: SinkMode,
     pub schema: SchemaRef,
     /// For upserts, the columns that identify a row; without any, there is at most one row. For appends, the columns

@@ -2,7 +2,8 @@
 //!
 //! A sink of upserts deletes every row of its target that is not in its input, so a wrong table name in `CREATE SINK`
 //! could empty a table. Each target therefore stores its *owner*, and calls [`check_owner`] before it writes. The owner
-//! has the name of a sink. It does not have the sink's id, so that a sink can be dropped and created again.
+//! has the name of a sink, but a name can be used again. After a sink was dropped, others may have written to its target. So
+//! a new sink owns no row there, even if it has the same name.
 //!
 //! The owner also names a *timeline*, which is one branch of a cluster's history. A cluster that was restored from a
 //! backup has the same sinks as the original, but a new timeline. A target passes to another timeline only if that has
@@ -97,7 +98,9 @@ pub async fn check_owner(
 ) -> Result<(), TargetError> {
     let with_timeline = owner.and_then(OwningTimeline::split_off);
     let owner = with_timeline.map(|(sink, _)| sink).or(owner);
-    let owns_all_rows = owner == Some(spec.name.as_str());
+    // A sink of another cluster passes the check below only with the option by which a user gives it this target.
+    let is_moved = with_timeline.is_some_and(|(_, timeline)| timeline.first != spec.cluster.timeline.first);
+    let owns_all_rows = owner == Some(spec.name.as_str()) && (!spec.is_new || is_moved);
     let owner = owner.map(|owner| owner.strip_suffix(APPENDS).unwrap_or(owner));
 
     if let Some((name, (_, timeline))) = owner.zip(with_timeline) {

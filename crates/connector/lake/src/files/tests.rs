@@ -34,6 +34,7 @@ fn spec(root: &Path, path: &str) -> TargetSpec {
         schema: batch(0).rows.schema(),
         key: Vec::new(),
         is_multiset: false,
+        is_new: false,
         table: TableDescription::default(),
         json_shapes: Default::default(),
         is_records: false,

@@ -136,9 +136,11 @@ impl Environment {
         let cluster = SinkCluster::new(&self.shard.timelines(), take_over);
         let active_sinks = self.active_sinks();
         let scratch = self.scratch_of(sink);
+        let is_new = !self.has_claimed(sink);
         let spec_of = |plan: &SinkPlan| TargetSpec {
             id: sink.id,
             name: sink.first_name().to_owned(),
+            is_new,
             mode: if sink.requires_appends() || matches!(plan.feed, SinkFeed::Records(_)) {
                 SinkMode::Append
             } else {
@@ -185,6 +187,14 @@ impl Environment {
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
         let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))
+    }
+
+    /// Whether the sink can have written to a target, for which it must first get an epoch from the log. A transaction
+    /// can have renamed it, or have given it the name of a dropped one, so it is found there by its id.
+    fn has_claimed(&self, sink: &SinkDefinition) -> bool {
+        let id = self.views.definitions().get(&sink.name).map(|item| item.id);
+        let stored = id.and_then(|id| self.shard.definitions().by_id(id).cloned());
+        stored.is_some_and(|stored| self.shard.sink(stored.name.clone()).epoch > 0)
     }
 
     fn active_sinks(&self) -> Vec<String> {

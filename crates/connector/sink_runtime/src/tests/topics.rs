@@ -146,6 +146,20 @@ async fn upserts_delete_the_keys_of_another_writer_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sink_does_not_inherit_the_target_of_a_dropped_one_with_its_name() {
+    const CREATE: &str = "CREATE SINK s FROM t INTO TOPIC (topic = 'copy')";
+    let mut node = Node::start().await;
+    for statement in ["INSERT INTO t VALUES (1, 'a')", CREATE, "WAIT FOR SINK s", "BEGIN", "DROP SINK s", CREATE] {
+        node.sql(statement).await;
+    }
+    let error = node.try_sql("COMMIT").await.unwrap_err();
+    assert!(error.message.contains("would delete"), "{error}");
+
+    // The running sink keeps it.
+    node.sql(&CREATE.replace("CREATE", "CREATE OR REPLACE")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_sink_that_appends_keeps_a_table_append_only() {
     let mut node = Node::start().await;
     node.sql("INSERT INTO e VALUES (1, 'a'), (2, 'b')").await;

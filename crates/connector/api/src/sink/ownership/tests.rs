@@ -14,6 +14,7 @@ fn sink(first: u64, restores: &[i64], take_over: u64) -> TargetSpec {
     TargetSpec {
         id: uuid::Uuid::nil(),
         name: "s".to_owned(),
+        is_new: false,
         mode: SinkMode::Upsert,
         schema: record_schema(),
         key: Vec::new(),
@@ -75,4 +76,18 @@ fn only_a_sink_with_upserts_owns_all_rows() {
 
     let appending = TargetSpec { mode: SinkMode::Append, ..spec.clone() };
     assert!(check(&spec, &appending.owner()).unwrap_err().contains("would delete"));
+}
+
+#[test]
+fn a_new_sink_does_not_own_the_rows_of_a_dropped_one_with_its_name() {
+    let dropped = sink(1, &[], 0);
+    let mut new = TargetSpec { is_new: true, ..dropped.clone() };
+    assert_eq!(check(&new, &dropped.owner()), Ok(()));
+
+    new.options.0.clear();
+    assert!(check(&new, &dropped.owner()).unwrap_err().contains("would delete"));
+    assert_eq!(check(&TargetSpec { mode: SinkMode::Append, ..new.clone() }, &dropped.owner()), Ok(()));
+
+    let moved = TargetSpec { cluster: sink(2, &[], 1).cluster, ..new };
+    assert_eq!(check(&moved, &dropped.owner()), Ok(()));
 }
