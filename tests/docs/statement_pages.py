@@ -50,7 +50,7 @@ class Servers:
         """Returns the output of each block, and then removes what the blocks have created."""
         *outputs, _, topics = self.psql([*blocks, REMOVE_OBJECTS, LIST_TOPICS])
         for topic in topics.split():
-            self.daybook.run("--user", "admin", "--password", PASSWORD, "topic", "delete", topic)
+            self.daybook.run("--user", "admin", "--password", PASSWORD, "topic", "delete", "--force", topic)
         self.daybook.check()
         return outputs
 

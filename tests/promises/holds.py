@@ -69,7 +69,7 @@ def test_a_sink_that_compaction_passes_is_lost_until_a_user_accepts_that():
 
 def test_a_sink_reports_the_undelivered_records_of_a_deleted_topic():
     def recreate(key):
-        app.run("topic", "delete", "people")
+        app.run("topic", "delete", "--force", "people")
         people = Topic(app, "people")
         people.send((key, 1))
         return people

@@ -145,7 +145,7 @@ function Trim({ topic, row: { partition, start_offset, end_offset } }: { topic: 
   );
 }
 
-function DeleteTopic({ topic: { name, stored_tables } }: { topic: TopicDetail }) {
+function DeleteTopic({ topic: { name, stored_tables, read_by } }: { topic: TopicDetail }) {
   async function remove() {
     await request("DELETE", path`topics/${name}`);
     go("#/topics");
@@ -157,6 +157,11 @@ function DeleteTopic({ topic: { name, stored_tables } }: { topic: TopicDetail })
         This deletes all records of <strong>{name}</strong>
         {stored_tables.length > 0 && ", and the rows that its tables have stored"}. It cannot be undone.
       </p>
+      {read_by.length > 0 && (
+        <p>
+          These read the topic, and will stall: <strong>{read_by.join(", ")}</strong>.
+        </p>
+      )}
     </FormDialog>
   );
 }

@@ -26,7 +26,7 @@ use daybook_connector_api::source::{NodeParts, Sources};
 use daybook_groups::{GroupService, MigrationPolicy};
 use daybook_handle::{ServiceHandle, Services, ShardHandle};
 use daybook_http_api::otlp::OtlpReceiver;
-use daybook_http_api::topic::{StoredTables, TopicApi};
+use daybook_http_api::topic::{StoredTables, TopicApi, TopicReaders};
 use daybook_http_api::{Addresses, HttpPort, McpOptions, OperatorOptions, PortOptions, ShardView};
 use daybook_kafka_api::Coordinators;
 use daybook_listen::Transport;
@@ -190,6 +190,7 @@ impl Node {
             kafka: kafka.local_client(),
             coordinators,
             stored_tables: stored_tables(shards.of_metadata()),
+            readers: topic_readers(shards.of_metadata()),
             stopping: stopped.clone(),
         };
         let new_topic_partitions =
@@ -415,6 +416,16 @@ fn stored_tables(shard: &ShardHandle) -> StoredTables {
         let tables = catalog.all().filter(|table| table.is_stored_table());
         let of_topic = tables.filter(|table| table.table().is_ok_and(|table| table.topic == topic));
         of_topic.map(|table| table.name.clone()).collect()
+    })
+}
+
+fn topic_readers(shard: &ShardHandle) -> TopicReaders {
+    let shard = shard.clone();
+    let definitions = CatalogReader::new(shard.clone().into());
+    Arc::new(move |topic| {
+        let definitions = definitions.current();
+        let readers = definitions.readers_of(topic, &shard.catalog());
+        readers.into_iter().map(|reader| (reader.kind, reader.name.clone())).collect()
     })
 }
 

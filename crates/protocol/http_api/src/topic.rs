@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use daybook_auth::{Identity, Operation, Resource};
 use daybook_catalog::Topic;
-use daybook_handle::{PartitionEnds, Shards};
+use daybook_handle::{DefinitionKind, PartitionEnds, Shards};
 use daybook_kafka_api::{Coordinators, LocalClient};
 use daybook_listen::route::{Json, Problem, Routes};
 use daybook_types::{Offset, PartitionId, TimestampMs};
@@ -36,12 +36,16 @@ pub struct TopicApi {
     pub kafka: LocalClient,
     pub coordinators: Coordinators,
     pub stored_tables: StoredTables,
+    pub readers: TopicReaders,
     /// Turns true when streams of records have to end.
     pub stopping: watch::Receiver<bool>,
 }
 
 /// Returns the names of the tables that store the rows of a topic, in ascending order. Blocks.
 pub type StoredTables = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
+
+/// Returns the kinds and names of the materialized views and sinks that cannot continue without a topic. Blocks.
+pub type TopicReaders = Arc<dyn Fn(&Topic) -> Vec<(DefinitionKind, String)> + Send + Sync>;
 
 type Answer<T> = Result<Json<T>, Problem>;
 

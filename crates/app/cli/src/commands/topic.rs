@@ -1,13 +1,14 @@
 //! `daybook topic` creates, lists, describes, alters and deletes topics, with the admin requests of Kafka's protocol.
 //! `describe` also asks the HTTP API which SQL tables store the rows of the topic, because that protocol does not know
-//! tables.
+//! tables. `delete` asks it which views and sinks read the topic.
 
 mod trim;
 
 use std::collections::BTreeMap;
 
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use daybook_client::http::{Client, encoded};
+use daybook_client::http::{Client, HttpError, encoded};
 use daybook_client::leaders::wait_for_leaders;
 use daybook_client::output::{Column, TextTable, counted, print_json, print_line};
 use daybook_client::session::Session;
@@ -99,6 +100,9 @@ struct DeleteArguments {
     /// Do not fail if a topic does not exist.
     #[arg(long)]
     if_exists: bool,
+    /// Delete a topic even if materialized views or sinks read it. They then stall.
+    #[arg(long)]
+    force: bool,
 }
 
 pub async fn run(session: &Session, arguments: TopicArguments) -> anyhow::Result<()> {
@@ -371,6 +375,11 @@ async fn alter(session: &Session, cluster: &mut Cluster, arguments: AlterArgumen
 }
 
 async fn delete(session: &Session, cluster: &mut Cluster, arguments: DeleteArguments) -> anyhow::Result<()> {
+    if !arguments.force {
+        let client = Client::new(session)?;
+        arguments.topics.iter().try_for_each(|topic| refuse_readers(&client, topic))?;
+    }
+
     let mut outcomes = Vec::new();
     for topic in arguments.topics {
         let outcome = match cluster.delete_topic(&topic).await {
@@ -383,4 +392,28 @@ async fn delete(session: &Session, cluster: &mut Cluster, arguments: DeleteArgum
         outcomes.push(Outcome { topic, outcome });
     }
     print_outcomes(session, &outcomes)
+}
+
+/// Fails if a materialized view or a sink reads the topic, or if the server cannot be asked.
+fn refuse_readers(client: &Client, topic: &str) -> anyhow::Result<()> {
+    #[derive(Deserialize)]
+    struct Described {
+        #[serde(default)]
+        read_by: Vec<String>,
+    }
+
+    let described = match client.get::<Described>(&format!("/topics/{}", encoded(topic))) {
+        // The deletion reports a missing right or topic.
+        Err(HttpError::Problem { status: 403 | 404, .. }) => return Ok(()),
+        other => other.with_context(|| {
+            format!("can't find out whether views or sinks read topic {topic}; add --force to delete it without asking")
+        })?,
+    };
+
+    let readers = described.read_by.join(", ").replace(char::is_control, " ");
+    ensure!(
+        readers.is_empty(),
+        "topic {topic} is read by {readers}; drop them first, or add --force to let them stall"
+    );
+    Ok(())
 }

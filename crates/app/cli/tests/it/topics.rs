@@ -87,3 +87,23 @@ fn a_producer_cannot_write_a_row_that_its_table_would_refuse() {
     server.run(&["topic", "alter", "items", "--config", "daybook.constraint.validation=false"]);
     assert!(produce(r#"2|{"id":2,"price":-5}"#).status.success());
 }
+
+#[test]
+fn deleting_a_topic_first_names_the_views_and_sinks_that_read_it() {
+    let data = dir();
+    let server = Server::start(data.path());
+    for statement in [
+        "CREATE TABLE clicks (n int)",
+        "CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM clicks",
+        "CREATE SINK copy FROM TOPIC clicks INTO TOPIC",
+    ] {
+        server.run(&["sql", "-c", statement]);
+    }
+
+    let error = server.fail(&["topic", "delete", "copy", "clicks"]);
+    assert!(error.contains(r#"is read by materialized view "total", sink "copy""#), "{error}");
+    let error = server.fail(&["sql", "-c", "DROP TABLE clicks CASCADE"]);
+    assert!(error.contains(r#"topic "clicks", which is read by sink "copy""#), "{error}");
+
+    assert_eq!(server.run(&["topic", "delete", "copy", "clicks", "--force"]), "copy: deleted\nclicks: deleted\n");
+}

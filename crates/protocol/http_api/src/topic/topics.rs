@@ -8,10 +8,11 @@
 //! runs a Kafka handler, and its number is the version of that Kafka request. `check` converts Kafka's error code into
 //! a problem document. In a Kafka request, -1 partitions or replicas selects the default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use daybook_auth::{Operation, Resource};
 use daybook_catalog::Topic;
+use daybook_handle::DefinitionKind;
 use daybook_kafka_api::ResponseError;
 use daybook_kafka_api::StrBytes;
 use daybook_kafka_api::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -68,6 +69,9 @@ struct TopicDescription {
     summary: TopicSummary,
     /// The tables that keep a row when retention or a trim removes its record. Only those that the client may describe.
     stored_tables: Vec<String>,
+    /// The views and sinks that stall if the topic is deleted, as in `sink "copy"`. One that the client may not describe
+    /// is listed without its name.
+    read_by: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -158,7 +162,13 @@ async fn show(State(api): State<TopicApi>, client: Client, Path(name): Path<Stri
 
         let mut stored_tables = (api.stored_tables)(&name);
         stored_tables.retain(|table| !client.denies(Operation::Describe, &[Resource::view(table), alias]));
-        Json(TopicDescription { summary: summary(&api, &client, &topic), stored_tables })
+
+        let shown = |(kind, name): (DefinitionKind, String)| match client.describes(Resource::view(&name)) {
+            true => format!("{kind} \"{name}\""),
+            false => format!("a {kind} of another user"),
+        };
+        let read_by = Vec::from_iter(BTreeSet::from_iter((api.readers)(&topic).into_iter().map(shown)));
+        Json(TopicDescription { summary: summary(&api, &client, &topic), stored_tables, read_by })
     })
     .await
 }

@@ -303,8 +303,9 @@ async fn write_changes(
     }
 
     let mut expected = validate::validate(session, &pending, &draft)?;
-    if pending.iter().any(|each| matches!(each.change, Change::Drop(_) | Change::DropAll(_)) && !each.allows_data_loss)
-    {
+    let mut drops = pending.iter().filter(|each| matches!(each.change, Change::Drop(_) | Change::DropAll(_)));
+    let may_drop_data = drops.all(|each| each.allows_data_loss);
+    if !may_drop_data {
         let changes: Vec<_> = draft.changes().cloned().collect();
         refuse_dropped_loss(session, &changes).await?;
     }
@@ -316,7 +317,7 @@ async fn write_changes(
 
     let replacements = draft.replacements();
     let mut building = None;
-    add_topic_changes(session, &draft, &mut rows)?;
+    add_topic_changes(session, &draft, may_drop_data, &mut rows)?;
     if rows.replaces_topics() {
         // The transaction gives a table a new topic, which exists only after the commit. So the views that read it
         // cannot be built in advance.

@@ -25,6 +25,7 @@ use crate::context::define_error::{propose, refusal};
 use crate::context::engine_context::EngineContext;
 use crate::execute::audit::{AuditedChange, audited_changes};
 use crate::execute::open_transaction::written_table::WrittenTable;
+use crate::execute::pending::draft::view_in_message;
 use crate::execute::session_state::SessionState;
 
 /// What a transaction changes besides definitions.
@@ -136,8 +137,13 @@ pub(crate) fn may_drop_topics(definitions: &SqlCatalog, drop: &DropDefinition) -
 }
 
 /// Adds the topics of the tables that `draft` creates and drops. The draft is the transaction's private copy of the
-/// catalog, with its list of changes.
-pub(crate) fn add_topic_changes(session: &SessionState, draft: &Draft, rows: &mut RowChanges) -> Result<(), SqlError> {
+/// catalog, with its list of changes. Unless it `may_stall_readers`, no view or sink may read a topic that it deletes.
+pub(crate) fn add_topic_changes(
+    session: &SessionState,
+    draft: &Draft,
+    may_stall_readers: bool,
+    rows: &mut RowChanges,
+) -> Result<(), SqlError> {
     // Other sessions can have defined tables since the draft began.
     let before = session.shared.definitions();
     let mut after = SqlCatalog::clone(&before);
@@ -158,10 +164,33 @@ pub(crate) fn add_topic_changes(session: &SessionState, draft: &Draft, rows: &mu
             if !table.is_some_and(|table| privileges.drops_topic(table, &name)) {
                 privileges.authorize(Operation::Delete, Resource::topic(&name))?;
             }
+            // If the transaction creates the topic again, its readers are planned for the new one.
+            if !may_stall_readers && !rows.created.contains(&name) {
+                refuse_readers(session, &name, &after, &after.readers_of(topic, &catalog))?;
+            }
             rows.deleted.push((name, topic.id));
         }
     }
     Ok(())
+}
+
+/// Fails if there are `readers`. They read the topic and not its table, so `CASCADE` does not drop them.
+fn refuse_readers(
+    session: &SessionState,
+    topic: &str,
+    definitions: &SqlCatalog,
+    readers: &[&Arc<CatalogItem>],
+) -> Result<(), SqlError> {
+    if readers.is_empty() {
+        return Ok(());
+    }
+
+    let named =
+        BTreeSet::from_iter(readers.iter().map(|item| view_in_message(&session.privileges, definitions, &item.name)));
+    let message =
+        format!("the change would delete topic \"{topic}\", which is read by {}", Vec::from_iter(named).join(", "));
+    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .with_hint("drop them first, or SET daybook.allow_data_loss = on to leave them without their input"))
 }
 
 /// The topics of the dropped tables, except those that another table still reads.

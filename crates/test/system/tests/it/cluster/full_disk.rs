@@ -70,7 +70,7 @@ fn a_full_leader_hands_over_and_returns_after_a_deletion() {
     // The new records fit only in place of the old ones.
     run_at(member, "topic create next").unwrap();
     write_megabytes(member, "next", 4).unwrap();
-    run_at(member, "topic delete large").unwrap();
+    run_at(member, "topic delete --force large").unwrap();
     small.wait_for_bytes("next", 4_000_000);
 
     // The message is repeated only if the member restarts without getting the snapshot.
@@ -90,7 +90,7 @@ fn records_are_refused_while_the_majority_needs_a_full_member_and_a_deletion_end
     let refusal = (0..48).find_map(|_| write_megabytes(leader, "large", 1).err()).unwrap();
     assert!(refusal.contains("disk is full"), "{refusal}");
 
-    run_at(leader, "topic delete large").unwrap();
+    run_at(leader, "topic delete --force large").unwrap();
     for follower in &followers {
         eventually("a write", WAIT_MAX, || run_at(&follower.server, "stream append next-1 --type noted --data 1"));
     }

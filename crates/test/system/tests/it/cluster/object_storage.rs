@@ -293,7 +293,7 @@ fn a_restore_stops_at_an_lsn_or_a_time_and_no_copy_changes_the_original() {
     let [restored, copy] = ["restored", "copy"].map(|name| site.launch(name).start().unwrap());
     for server in [&restored, &copy] {
         assert_eq!(consume(server, "lines"), Ok((0..26).collect()));
-        run(&format!("topic delete lines --bootstrap {}", server.kafka())).unwrap();
+        run(&format!("topic delete --force lines --bootstrap {}", server.kafka())).unwrap();
     }
     until("the refusal", || copy.log().contains("this data directory was copied"));
     until("the deletion", || site.large_chunks().iter().all(|key| key.contains(cluster_id)));

@@ -139,7 +139,7 @@ fn a_full_replica_falls_behind_until_the_topic_is_deleted() {
     }
     wait_for_status(member, "node 3: disk full");
 
-    run_at(member, "topic delete large").unwrap();
+    run_at(member, "topic delete --force large").unwrap();
     run_at(member, "topic create next --config min.insync.replicas=3").unwrap();
     eventually("a write", WAIT_MAX, || produce(member, "next", "x"));
 }

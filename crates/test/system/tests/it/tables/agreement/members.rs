@@ -82,7 +82,7 @@ impl Members {
             ask(&self.live, &format!("DROP {definition} CASCADE")).await.unwrap();
         }
         for topic in self.topics().await.iter().filter(|topic| !topic.starts_with("__")) {
-            self.shell(&format!("daybook topic delete {topic}")).unwrap();
+            self.shell(&format!("daybook topic delete --force {topic}")).unwrap();
         }
     }
 
