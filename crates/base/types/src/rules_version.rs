@@ -35,6 +35,8 @@ impl RulesVersion {
     pub const INITIAL: Self = Self(7);
     /// Defaults that lose no data. An event topic cannot become an ordinary topic again, and the topic of a table has
     /// its own defaults.
+    ///
+    /// A change of one SCRAM verifier also removes the others that Daybook has derived from the same password.
     pub const SAFE_DEFAULTS: Self = Self(8);
     /// The newest rules that this program implements.
     pub const LATEST: Self = Self::SAFE_DEFAULTS;
