@@ -268,6 +268,7 @@ impl QueryContext {
     ) -> Result<LogicalPlan, SqlError> {
         let called = user_functions::expand(&mut query, self)?;
         let files = file_calls::replace(&mut query, &*self.names)?;
+        rewrite::enclose_typed_elements(&mut query, parameters);
         rewrite::rewrite(&mut query, naming != Naming::Plain, destination)?;
         let provider = Provider::new(self, called, files);
         rewrite::resolve_names(&mut query, &provider, naming != Naming::Plain, widened)?;

@@ -44,6 +44,27 @@ pub(crate) fn cast_numeric_arrays(query: &mut Query, parameters: &[Option<FieldR
     let _ = walk(query, &mut CastNumericArrays(parameters));
 }
 
+/// Lets `x = ANY (ARRAY[$1, $2])` compare as it does with constants, if the parameters are known to be numbers. It puts them
+/// in parentheses, because `quantified.rs` keeps a bare parameter in a list from which the planner can infer its type.
+/// Such a list would compare a `real` with integers as `real`, and not as `double precision`.
+pub(crate) fn enclose_typed_elements(query: &mut Query, parameters: &[Option<FieldRef>]) {
+    let is_number = |value: &Expr| {
+        let field = number(value).and_then(|number| parameters.get(number.checked_sub(1)?)?.as_ref());
+        field.is_some_and(|field| field.data_type().is_numeric() || *field.data_type() == NUMERIC)
+    };
+    if parameters.is_empty() {
+        return;
+    }
+
+    visit_expressions(query, &mut |expr| {
+        let (Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. }) = expr else { return };
+        let Expr::Array(array) = &mut **right else { return };
+        for value in array.elem.iter_mut().chain([&mut **left]).filter(|value| is_number(value)) {
+            *value = Expr::Nested(Box::new(value.clone()));
+        }
+    });
+}
+
 struct CastNumericArrays<'a>(&'a [Option<FieldRef>]);
 
 impl Pass for CastNumericArrays<'_> {

@@ -120,6 +120,28 @@ async fn queries_of_one_shape_share_a_plan_and_have_the_results_of_physical_plan
 }
 
 #[tokio::test]
+async fn a_real_is_compared_with_an_array_of_integers_as_a_double() {
+    let node = Node::start().await;
+    let mut client = node.client();
+    // 16777217 is the first integer that a `real` cannot hold.
+    client.done("CREATE TABLE t (id INT PRIMARY KEY, x REAL); INSERT INTO t VALUES (1, 16777216), (2, 3)").await;
+    for (test, expected) in [
+        ("x = ANY (ARRAY[3, 16777217])", &["2"][..]),
+        ("x <> ALL (ARRAY[3, 16777217])", &["1"]),
+        ("x IN (3, 16777217)", &["1", "2"]),
+    ] {
+        let query = format!("SELECT id FROM t WHERE id IN (1, 2) AND {test} ORDER BY id");
+        for fast_path in ["on", "on", "off"] {
+            client.done(&format!("SET daybook.fast_path = {fast_path}")).await;
+            assert_eq!(client.rows(&query).await, expected, "{test}");
+        }
+    }
+
+    client.done("PREPARE p (INT, INT) AS SELECT id FROM t WHERE x = ANY (ARRAY[$1, $2])").await;
+    assert_eq!(client.rows("EXECUTE p (3, 16777217)").await, ["2"]);
+}
+
+#[tokio::test]
 async fn a_thousand_users_share_one_plan_and_get_only_their_rows() {
     let (node, _, mut server) = secured().await;
     for statement in [
