@@ -213,3 +213,32 @@ async fn duplicates_from_an_erasure_are_all_read_and_never_updated_together() {
         INSERT INTO t VALUES (3, NULL) ON CONFLICT (coalesce(email, 'none')) DO UPDATE SET n = 7 RETURNING id => 2";
     run(&node, script).await;
 }
+
+#[tokio::test]
+async fn an_upsert_locks_the_conflicting_row_even_if_it_does_not_update_it() {
+    let node = Node::start().await;
+    let mut first = node.client();
+    let mut second = node.client();
+    first
+        .done("CREATE TABLE shows (id int PRIMARY KEY, name text UNIQUE); CREATE TABLE tickets (id serial PRIMARY KEY)")
+        .await;
+    first.done("INSERT INTO shows VALUES (1, 'a'), (2, 'b')").await;
+
+    let by_key = "INSERT INTO shows VALUES (1, 'x') ON CONFLICT (id) DO UPDATE SET name = 'y' WHERE false";
+    for (rival, conflicts) in [
+        (by_key, true),
+        ("INSERT INTO shows VALUES (9, 'a') ON CONFLICT (name) DO UPDATE SET name = 'y' WHERE false", true),
+        ("SELECT FROM shows WHERE id = 1 FOR SHARE", true),
+        ("INSERT INTO shows VALUES (2, 'x') ON CONFLICT (id) DO UPDATE SET name = 'y' WHERE false", false),
+        ("INSERT INTO shows VALUES (1, 'x') ON CONFLICT DO NOTHING", false),
+    ] {
+        for (client, lock) in [(&mut first, by_key), (&mut second, rival)] {
+            for statement in ["BEGIN", lock, "INSERT INTO tickets DEFAULT VALUES"] {
+                client.rows_or_done(statement).await.unwrap();
+            }
+        }
+        first.done("COMMIT").await;
+        let failure = second.rows_or_done("COMMIT").await.err().map(|error| error.sqlstate);
+        assert_eq!(failure, conflicts.then_some("40001"), "{rival}");
+    }
+}

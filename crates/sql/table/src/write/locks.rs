@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use daybook_catalog::Topic;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::TopicId;
@@ -52,6 +52,17 @@ impl Writes {
         key: &[ArrayRef],
         is_exclusive: bool,
     ) -> Result<(), SqlError> {
+        self.lock_keys(table, table.keys(key)?.keys(), is_exclusive)
+    }
+
+    /// Locks exclusively those of `rows` that the transaction has not written. They have all columns of `table`.
+    pub fn lock_unwritten_rows(&mut self, table: &Arc<WritableTable>, rows: &RecordBatch) -> Result<(), SqlError> {
+        let mut keys = table.deletions(rows)?.keys();
+        keys.retain(|key| !self.has_written(&table.definition.topic, &KeyHash::of(key)));
+        self.lock_keys(table, keys, true)
+    }
+
+    fn lock_keys(&mut self, table: &Arc<WritableTable>, keys: Vec<Bytes>, is_exclusive: bool) -> Result<(), SqlError> {
         // No other transaction can see a table that this one has created.
         if self.stored_topic(table)?.is_none() {
             return Ok(());
@@ -59,7 +70,6 @@ impl Writes {
         let topic = topic_of(table)?;
         check_writable(&topic, table)?;
 
-        let keys = table.keys(key)?.keys();
         let total_rows = self.locks.last().map_or(0, |last| last.total_rows) + keys.len();
         if total_rows > LOCKED_ROWS_MAX {
             let message = format!("a transaction can lock at most {LOCKED_ROWS_MAX} rows");

@@ -366,12 +366,19 @@ pub(super) async fn insert_rows(
         refuse_unfit_columns(&plan.table, &unfit_columns, |_| plan.policy_checks.is_some())?;
         check_policies(session, run, CheckedRows::Conflicting, &existing).await?;
         run.scope.set(|written| {
-            written.existing = existing;
+            written.existing = existing.clone();
             written.unfit_columns = unfit_columns;
             written.proposed = rows.clone();
         });
         let result = query_part(session, &changes.query, &run.parameters).await?;
         change_rows(session, run, changes, result).await?;
+
+        // As in PostgreSQL, a row is locked even if `WHERE` has kept it from being updated. That matters only to the
+        // later statements of the transaction.
+        let can_continue = session.transaction.is_in_block() || session.transaction.is_implicit;
+        if can_continue && !is_temporary(&plan.table.definition.name) {
+            with_writes(&session.shared, &session.at, |writes| writes.lock_unwritten_rows(&plan.table, &existing))?;
+        }
     }
     Ok(())
 }
