@@ -52,7 +52,7 @@ use self::checked::UncheckedPlan;
 use crate::context::output;
 use crate::context::stale_source_notices::CapturedInputs;
 use crate::plan::applied_policies::AppliedPolicies;
-use crate::plan::captured_columns::CapturedColumns;
+use crate::plan::captured_columns::{CapturedColumns, Successors};
 use crate::plan::catalog::pg::{complete_name_casts, fill, nothing, replace_table_oids};
 use crate::plan::functions::advisory_locks::{key_parameters, lock_columns};
 use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
@@ -84,6 +84,8 @@ pub(crate) struct Planned {
     /// The columns of such tables that its plain views read. A migration in that database can leave them without
     /// values.
     pub columns_of_views: CapturedColumns,
+    /// The columns of such tables that it reads, and that have replaced others.
+    pub successors: Successors,
     /// Whether the plan may be cached. It may not if it reads the clock, system relations or files, or has a volatile
     /// function.
     pub keep: bool,
@@ -258,6 +260,7 @@ pub(crate) fn plan(
     let used = uses.definitions.iter().filter_map(|name| definitions.get(name));
     let expanded = used.filter(|used| used.kind == DefinitionKind::View || names.from_log);
     let columns_of_views = CapturedColumns::read_by(expanded, &definitions);
+    let successors = Successors::read_by(&plan, &definitions)?;
     Ok(Planned {
         operators: UncheckedPlan::new(plan, short, names.policy_context.is_inspected),
         schema,
@@ -268,6 +271,7 @@ pub(crate) fn plan(
         captured,
         policies,
         columns_of_views,
+        successors,
         keep,
         reads_clock,
         is_volatile,

@@ -5,13 +5,27 @@
 //! same name that is read in its place, and whose values arrive later than its definition. In both cases the plan would
 //! read NULLs, and `USING (hidden IS NOT TRUE)` would allow every row. So a plan runs only while these columns are the
 //! same, and only at an LSN at which they have their values.
+//!
+//! A query of the past has the same problem with a successor that it reads itself: the earlier rows lack its values.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_query::SqlError;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::{LogicalPlan, TableScan};
+use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, ReadColumn, SqlCatalog};
+use daybook_table::Relation;
 use daybook_text::sqlstate;
 use daybook_types::{ColumnId, Lsn};
+
+use crate::scan::relations::TopicScan;
+
+/// The successors that the scans of a plan read, by the names of their tables and columns. Each has the LSN from which
+/// it has its values, or `None` while these are awaited.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Successors(BTreeMap<(String, String), Option<Lsn>>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct CapturedColumns {
@@ -70,6 +84,53 @@ impl CapturedColumns {
                 Err(SqlError::new(sqlstate::SERIALIZATION_FAILURE, message)
                     .with_hint("run the transaction again; daybook.sources shows how far the source is behind"))
             }
+        }
+    }
+}
+
+impl Successors {
+    /// `optimized` scans only the columns that it needs.
+    pub fn read_by(optimized: &LogicalPlan, definitions: &SqlCatalog) -> Result<Self, SqlError> {
+        let mut found = Self::default();
+        let visited = optimized.apply_with_subqueries(|node| {
+            if let LogicalPlan::TableScan(scan) = node {
+                found.add(scan, definitions);
+            }
+            Ok(TreeNodeRecursion::Continue)
+        });
+        visited.map(|_| found).map_err(to_sql_error)
+    }
+
+    /// Fails unless all had their values at `lsn`, which the client has chosen.
+    pub fn check_past(&self, lsn: Lsn) -> Result<(), SqlError> {
+        let missing = self.0.iter().find(|(_, from)| from.is_none_or(|from| from > lsn));
+        let Some(((table, column), from)) = missing else { return Ok(()) };
+
+        let message = format!(
+            "column \"{column}\" of table \"{table}\" cannot be read as of LSN {lsn}, because a migration has \
+             replaced it"
+        );
+        let hint = match from {
+            Some(from) => format!("omit the column, or read at LSN {from} or a later one"),
+            None => "omit the column, or read at a later LSN when the source has caught up".to_owned(),
+        };
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
+    }
+
+    fn add(&mut self, scan: &TableScan, definitions: &SqlCatalog) {
+        let Ok(provider) = source_as_provider(&scan.source) else { return };
+        let Some(TopicScan { relation, .. }) = provider.downcast_ref::<TopicScan>() else { return };
+        let Relation::Table { definition: table, .. } = &**relation else { return };
+        // `FOR SYSTEM_TIME AS OF` takes each version from the column that had the name at that time.
+        let item = definitions.get(&table.name).filter(|_| table.versions.is_none());
+        let Some(captured) = item.and_then(|item| item.captured()) else { return };
+
+        let is_read = |name: &str| {
+            scan.projected_schema.has_column_with_unqualified_name(name)
+                || scan.filters.iter().any(|filter| filter.column_refs().iter().any(|column| column.name == name))
+        };
+        for column in table.columns.iter().filter(|column| !column.predecessors.is_empty() && is_read(&column.name)) {
+            self.0.insert((table.name.clone(), column.name.clone()), captured.values_from(column.id));
         }
     }
 }

@@ -174,6 +174,9 @@ impl Planned {
 
         self.columns_of_views.check_at(lsn, is_past)?;
         self.policies.columns.check_at(lsn, is_past)?;
+        if is_past {
+            self.successors.check_past(lsn)?;
+        }
         if !self.uses.row_versions {
             return Ok(());
         }

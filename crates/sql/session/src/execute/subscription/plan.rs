@@ -46,7 +46,7 @@ use crate::context::stale_source_notices::CapturedInputs;
 use crate::execute::query::plan_query;
 use crate::execute::session_state::SessionState;
 use crate::plan::applied_policies::AppliedPolicies;
-use crate::plan::captured_columns::CapturedColumns;
+use crate::plan::captured_columns::{CapturedColumns, Successors};
 use crate::plan::inputs::Uses;
 use crate::plan::maintained_names::MaintainedNames;
 use crate::plan::names::SessionNames;
@@ -78,6 +78,7 @@ pub(super) struct SubscriptionPlan {
     /// The columns of captured tables (copies that a source keeps) that its policies and its plain views read. After a
     /// migration in the source's database, such a column has its values only from some LSN on.
     columns: [CapturedColumns; 2],
+    successors: Successors,
 }
 
 /// Where the changes of the result come from.
@@ -148,6 +149,7 @@ pub(super) fn plan_subscription(
     columns.iter().try_for_each(|columns| columns.check_at(Lsn(u64::MAX), false))?;
     Ok(SubscriptionPlan {
         columns,
+        successors: planned.successors.clone(),
         schema: Arc::clone(&planned.schema),
         guard: Guard::new(&names, &source.inputs, policies, Arc::clone(&planned.definitions), is_resumable),
         source,
@@ -206,6 +208,7 @@ impl SubscriptionPlan {
         let privileges = &self.guard.privileges;
         privileges.authorize_history(&self.uses.view_inputs)?;
         self.columns.iter().try_for_each(|columns| columns.check_at(lsn, true))?;
+        self.successors.check_past(lsn)?;
         Ok(Start { after: Some(lsn), least: privileges.shared.shard.applied(), is_reset: false })
     }
 

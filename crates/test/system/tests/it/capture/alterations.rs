@@ -137,3 +137,33 @@ async fn the_hint_for_a_captured_table_says_how_to_query_it() {
     rows(&pair.here, "CREATE TABLE mine FROM SOURCE shop TABLE t").await;
     assert!(hint(&pair, "SELECT * FROM public.t").await.ends_with("as the table \"mine\""));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_column_cannot_be_read_as_of_an_earlier_position() {
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 7)";
+    let pair = Pair::start(setup, "").await;
+    rows(&pair.here, "ALTER SOURCE shop CREATE TABLES").await;
+    let position = async || {
+        rows(&pair.here, "WAIT FOR SOURCE shop").await;
+        pair.agree("SELECT * FROM t").await;
+        rows(&pair.here, "SHOW daybook.lsn").await.remove(0)
+    };
+
+    let before = position().await;
+    for step in
+        ["ALTER TABLE t ADD m bigint", "UPDATE t SET m = n", "ALTER TABLE t DROP n; ALTER TABLE t RENAME m TO n"]
+    {
+        pair.change(step).await;
+    }
+    position().await;
+    pair.change("UPDATE t SET n = 8").await;
+    let after = position().await;
+
+    for query in ["SELECT * FROM t", "SELECT id FROM t WHERE n IS NULL", "SELECT (SELECT sum(n) FROM t)"] {
+        let past = format!("{query} AS OF LSN {before}");
+        let error = crate::capture::harness::try_rows(&pair.here, &past).await.unwrap_err();
+        assert!(format!("{error:?}").contains("a migration has replaced it"), "{query}: {error:?}");
+    }
+    assert_eq!(rows(&pair.here, &format!("SELECT id FROM t AS OF LSN {before}")).await, ["1"]);
+    assert_eq!(rows(&pair.here, &format!("SELECT n FROM t AS OF LSN {after}")).await, ["8"]);
+}
