@@ -20,6 +20,7 @@ BAD_SETTINGS = {
     "source.shop.connection": "postgresql://127.0.0.1/shop",
     "sql.process_memory_bytes_max": "1MiB",
     "cluster.previous_secret": "a-secret-without-a-successor-0123456789",
+    "wal.dir": "/nonexistent/wal",
     "log.level": "daybook=loud",
     "http.allowed_origins": "not an origin",
     "http.trusted_proxies": "not a network",

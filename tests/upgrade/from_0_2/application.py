@@ -1,10 +1,12 @@
 """Compares a migrated directory with a copy on which 0.2 continues. Both get the same writes, and must give the same answers."""
 
+import http.server
 import json
 import pathlib
 import re
 import shutil
 import subprocess
+import threading
 
 import psycopg
 from deployment import Deployment, ordered
@@ -72,21 +74,41 @@ def application(old_program):
         expect_same_answers(migrated, continued)
         migrated.restart()
         expect_same_answers(migrated, continued)
-        assert not re.findall(".*(?:view again|built again).*", migrated.log.read_text()[old_log_bytes:])
+        rebuilt = re.findall(".*(?:view again|built again).*", migrated.log.read_text()[old_log_bytes:])
+        assert len(rebuilt) == 1 and 'relation="rich"' in rebuilt[0], rebuilt
 
         expect_columns_to_have_ids(migrated)
         expect_deleted_stream_to_be_hidden(migrated)
 
 
 def expect_refusal_of_a_view(app, old_program):
-    """The view has other operators now, and its input is gone. The test then takes the step that the message names."""
+    """Two views have other operators now. One has lost input, and the other has a sink. The test then does what the message says."""
+    receiver = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
+    threading.Thread(target=receiver.serve_forever, daemon=True).start()
+    options = f"url = 'http://127.0.0.1:{receiver.server_port}', secret = 'whsec_{'A' * 32}', load = 'false', key = 'name'"
+    app.start().sql(f"CREATE SINK new_rich FROM rich INTO WEBHOOK ({options})")
+    app.stop()
+
     app.program = PROGRAM
     refused = subprocess.run(app.command_line(), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-    assert refused.returncode and refused.stderr.endswith("stop the server:\n  above_mean: its query now has other operators\n"), refused.stderr
+    lines = sorted(refused.stderr.partition("stop the server:\n")[2].splitlines())
+    assert refused.returncode and len(lines) == 2, refused.stderr
+    assert "above_mean:" in lines[0] and "input is gone" in lines[0] and "rich:" in lines[1] and "Drop new_rich," in lines[1], lines
 
     app.program = old_program
-    app.start().sql("CREATE TABLE above_mean_copy AS SELECT * FROM above_mean", "SET daybook.allow_data_loss = on", "DROP MATERIALIZED VIEW above_mean")
+    app.start().sql("CREATE TABLE above_mean_copy AS SELECT * FROM above_mean", "SET daybook.allow_data_loss = on", "DROP MATERIALIZED VIEW above_mean", "DROP SINK new_rich")
     app.stop()
+    receiver.shutdown()
+
+
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
 
 
 def write_first(app):

@@ -59,6 +59,8 @@ CREATE MATERIALIZED VIEW known_items AS SELECT item FROM stock UNION SELECT item
 
 CREATE MATERIALIZED VIEW above_mean AS SELECT item, at FROM sales WHERE units > (SELECT avg(units) FROM sales);
 
+CREATE MATERIALIZED VIEW rich AS SELECT name FROM accounts WHERE balance > (SELECT avg(balance) FROM accounts);
+
 CREATE MATERIALIZED VIEW wallets AS SELECT stream, booked(type, (data ->> 'amount')::int ORDER BY version) AS balance FROM events('wallet') GROUP BY stream;
 
 CREATE MATERIALIZED VIEW pages AS SELECT sum(pages) AS pages FROM notes;

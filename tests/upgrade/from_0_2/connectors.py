@@ -16,6 +16,8 @@ POSTGRES_SCHEMA = """
     INSERT INTO posts SELECT n, 'draft', repeat(md5(n::text), 500) FROM generate_series(1, 3) n;
     INSERT INTO visits VALUES ('home', 1), ('home', 1), ('help', 2);
     INSERT INTO cards VALUES (1, '4242');
+    CREATE TABLE lines (id int PRIMARY KEY, price numeric(10,2), doubled int GENERATED ALWAYS AS (2 * id) STORED);
+    INSERT INTO lines VALUES (1, 1.25), (2, 2.75);
     CREATE TABLE members (id int PRIMARY KEY, mail text);
     INSERT INTO members VALUES (1, 'ann@example.com'), (2, 'bob@example.com'), (3, 'cy@example.com');
 """
@@ -45,9 +47,11 @@ def postgres(old_program):
 
         app.stop()
         app.upstream.sql("UPDATE users SET amount = 5000 WHERE id = 2", "UPDATE posts SET title = 'edited' WHERE id = 1", "INSERT INTO visits VALUES ('home', 1)")
+        # This changes the rows without a change in the stream.
+        app.upstream.sql("ALTER TABLE lines ALTER price TYPE numeric(10,1)")
         take_over(app)
 
-        app.expect_equal("posts", "visits", "members")
+        app.expect_equal("posts", "visits", "members", "lines")
         expect_users(app, "amount")
         app.expect("SELECT * FROM cards", [(1, "****")])
         app.expect("SELECT * FROM rich", [(2,), (50,)])
@@ -56,7 +60,7 @@ def postgres(old_program):
 
         # These rows still have their values in records of 0.2.
         app.migrate("ALTER TABLE users RENAME amount TO balance", "UPDATE posts SET title = 'later'", "DELETE FROM visits WHERE page = 'help'", "DELETE FROM users WHERE id = 3")
-        app.expect_equal("posts", "visits", "members")
+        app.expect_equal("posts", "visits", "members", "lines")
         expect_users(app, "balance")
 
         # A new table decodes all records of 0.2.
@@ -66,7 +70,8 @@ def postgres(old_program):
 
         # The first records of this key have the earlier name of its column.
         app.migrate("DELETE FROM members WHERE member_id = 1")
-        app.run("erase", "--topic", "app.public.members", "--key", '{"member_id":1}')
+        erased = app.run("erase", "--topic", "app.public.members", "--key", '{"member_id":1}')
+        assert "options have named before" not in erased.stdout + erased.stderr, erased
         app.wait_for_rows("SELECT value FROM records('app.public.members') WHERE value LIKE '%ann@%'", [])
         app.expect("SELECT * FROM members", [(2, "bob@example.com")])
 

@@ -24,9 +24,8 @@ pub enum MigrationError {
     #[error("it has SQL definitions, which the embedded library cannot convert; start `daybook serve` on it once")]
     NeedsServer,
     #[error(
-        "the stored results of some tables or views would be lost, so the directory still has the format of Daybook 0.2. \
-         Open it with that version (commit f50e8460), copy each result that you need with CREATE TABLE … AS, drop these \
-         relations after SET daybook.allow_data_loss = on, and stop the server:\n{}",
+        "the state of some tables or views cannot be converted, so the directory still has the format of Daybook 0.2. Open it \
+         with that version (commit f50e8460), do what each line says, and stop the server:\n{}",
         relations.join("\n")
     )]
     WouldLoseResults { relations: Vec<String> },

@@ -2,7 +2,7 @@
 //! can be the only copy of its rows.
 //!
 //! A store is not converted if the current planner makes other operators for its query. If all input of that view is
-//! available, it gets no store, and is built again when the server starts. Otherwise the migration is refused.
+//! available, it gets no store, and is built again when the server starts. If that would lose data, the migration is refused.
 //!
 //! Files:
 //! - `old_store.rs`: reading a store of format 3.
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use daybook_handle::{DefinitionKind, ShardClient};
 use daybook_migration::{Context, MigrationError, Progress, SqlFiles};
-use daybook_sql_catalog::{Binding, SqlCatalog};
+use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_view::{OfflinePlans, OfflineRelation};
 
 use self::old_store::OldStore;
@@ -88,16 +88,11 @@ pub(crate) fn convert(
 
             if let Outcome::Unfit(reason) = outcome {
                 let _ = fs::remove_dir_all(&new_dir);
-                if relation.is_ok_and(|relation| relation.can_be_rebuilt(shard))
-                    || old_dir.join(FIRST_BUILD_FILE).exists()
-                {
-                    tracing::info!(
-                        relation = item.name,
-                        reason,
-                        "migration: the relation will be built again from its input"
-                    );
-                } else {
-                    lost.push(format!("  {}: {reason}", item.name));
+                let has_input = relation.is_ok_and(|relation| relation.can_be_rebuilt(shard));
+                let has_input = has_input || old_dir.join(FIRST_BUILD_FILE).exists();
+                match loss_by_new_build(&catalog, &item, has_input) {
+                    Some(loss) => lost.push(format!("  {}: {reason}, and {loss}", item.name)),
+                    None => tracing::info!(relation = item.name, reason, "migration: it will be built again"),
                 }
             }
         }
@@ -108,6 +103,25 @@ pub(crate) fn convert(
         }
     }
     if lost.is_empty() { Ok(()) } else { Err(MigrationError::WouldLoseResults { relations: lost }) }
+}
+
+/// What a new build of `relation` would lose, and what the operator can do about it.
+fn loss_by_new_build(catalog: &SqlCatalog, relation: &CatalogItem, has_input: bool) -> Option<String> {
+    if !has_input {
+        let loss = "some of its input is gone. Copy it and the views that read it with CREATE TABLE … AS, \
+                    SET daybook.allow_data_loss = on, and drop them";
+        return Some(loss.to_owned());
+    }
+
+    // A new build has no history, so these sinks would not know what they have missed.
+    let sinks = catalog.all().filter(|item| item.kind == DefinitionKind::Sink && item.uses.contains(&relation.name));
+    let sinks = sinks.filter(|item| item.sink().is_ok_and(|sink| sink.skips_load()));
+    let names = Vec::from_iter(sinks.map(|item| item.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "its sinks with load = 'false' could not continue. Drop {names}, and create each again after the migration"
+        )
+    })
 }
 
 impl Conversion<'_> {

@@ -37,13 +37,14 @@ pub(crate) fn convert(index: &Store, catalog: &SqlCatalog, changes: &mut Vec<Op>
         let may_need_load = catalog.get(str::from_utf8(name)?).is_none_or(|item| {
             item.altered.0 > committed && item.sink().is_ok_and(|sink| sink.options.contains_key("format"))
         });
-        if progress.is_null() || is_of_topic || may_need_load {
-            continue;
+        if !(progress.is_null() || is_of_topic || may_need_load) {
+            forget_bases(&mut progress);
+            forget_bases(&mut report);
+            sink.progress = progress.to_string().into();
         }
 
-        forget_bases(&mut progress);
-        forget_bases(&mut report);
-        sink.progress = progress.to_string().into();
+        // The hash of the target's location is computed differently too. The old one would count as an abandoned target.
+        report.pointer_mut("/written/location").map(Value::take);
         if !report.is_null() {
             sink.report = report.to_string().into();
         }

@@ -100,6 +100,7 @@ fn postgres(mut progress: Object, tables: BTreeMap<String, Value>, catalog: &Sql
     for (oid, old) in tables {
         let kept = ["e", "w", "a", "p", "i"].into_iter().filter(|key| !old[key].is_null());
         let mut table = Value::from_iter(kept.map(|key| (key, old[key].clone())));
+        table["h"] = 1.into();
         table["r"] = phase(&old, &old["r"], comparisons.get(&oid), json!({"k": [], "a": 0}));
 
         // The dimensions of arrays were stored by the names of their columns.

@@ -3,17 +3,19 @@
 //!
 //! Each check calls the function with which the server later reads the setting. None writes a file or opens a connection.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, bail, ensure};
 use daybook::NODE_FILE;
 use daybook_bucket::Bucket;
 use daybook_http_api::AllowedOrigins;
 use daybook_listen::TrustedProxies;
-use daybook_settings::Settings;
+use daybook_settings::{Settings, Source};
 
 use crate::access_at_startup::admin_password;
 use crate::connector_settings::checked_secret_keys;
 use crate::issuer_settings::{issuers, oidc_provider};
-use crate::member::{check_client_tls, check_member_tls, tier_options};
+use crate::member::{Port, check_client_tls, check_member_tls, tier_options};
 
 /// One message for each problem, which names its setting.
 pub fn setting_problems(settings: &Settings) -> Vec<String> {
@@ -28,6 +30,8 @@ pub fn setting_problems(settings: &Settings) -> Vec<String> {
         allowed_origins(settings).map(drop),
         trusted_proxies(settings).map(drop),
         check_bucket(settings),
+        check_wal_dir(settings),
+        check_listeners(settings),
     ];
     let mut problems = Vec::from_iter(checks.into_iter().filter_map(|check| Some(format!("{:#}", check.err()?))));
     // The ports of clients and of members can use the same certificate.
@@ -68,4 +72,23 @@ fn check_bucket(settings: &Settings) -> anyhow::Result<()> {
     let options = tier_options(&settings.tier);
     let Some(url) = &options.url else { return Ok(()) };
     Bucket::connect(url, &options.bucket).map(|bucket| bucket.close()).context("can't use tier.url")
+}
+
+fn check_wal_dir(settings: &Settings) -> anyhow::Result<()> {
+    let Some(dir) = &settings.wal.dir else { return Ok(()) };
+    std::fs::read_dir(dir).map(drop).with_context(|| format!("can't use wal.dir {}", dir.display()))
+}
+
+/// A listener that is not configured can take another port.
+fn check_listeners(settings: &Settings) -> anyhow::Result<()> {
+    let mut keys_by_address = BTreeMap::new();
+    for port in [Port::Kafka, Port::Http, Port::Sql, Port::Cluster] {
+        let key = format!("{}.listen", port.name());
+        let (address, _) = port.configured(settings);
+        let is_fixed = address.port != 0 && settings.entry(&key).is_some_and(|entry| entry.source != Source::Default);
+        if is_fixed && let Some(other) = keys_by_address.insert(address.to_string(), key.clone()) {
+            bail!("{other} and {key} are both {address}; give them different ports");
+        }
+    }
+    Ok(())
 }

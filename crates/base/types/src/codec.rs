@@ -35,8 +35,8 @@ pub enum DecodeError {
     #[error("the data has format version {found}, but this program supports versions up to {known}; upgrade Daybook")]
     NewerFormat { found: u8, known: u8 },
     #[error(
-        "the data has format version {found}, which is older than Daybook 0.3; restore it with Daybook 0.2 (commit f50e8460), \
-         start and stop that server, and then open its data directory with this program"
+        "the data is from Daybook 0.2 or earlier (encoding {found}). To use it, restore it with Daybook 0.2 (commit f50e8460), \
+         start and stop that server, and open its data directory with this program. To make a new backup, use an empty directory"
     )]
     OlderFormat { found: u8 },
     #[error("unknown tag {tag}; if a newer version of Daybook wrote the data, upgrade to that version")]

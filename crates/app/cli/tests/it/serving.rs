@@ -81,7 +81,16 @@ fn invalid_settings_are_reported_before_startup() {
 
 #[test]
 fn config_names_each_setting_that_prevents_the_start() {
-    let settings = ["wal.sync=never", "kafka.listn=x", "cluster.rejoin_id=1", "http.trusted_proxies=x", "tls.key=/x"];
+    let settings = [
+        "wal.sync=never",
+        "kafka.listn=x",
+        "cluster.rejoin_id=1",
+        "http.trusted_proxies=x",
+        "tls.key=/x",
+        "wal.dir=/x/y",
+        "sql.listen=127.0.0.1:1",
+        "http.listen=127.0.0.1:1",
+    ];
     let output = daybook().arg("config").args(settings.map(|setting| format!("--set={setting}"))).output().unwrap();
 
     assert_eq!(output.status.code(), Some(1));

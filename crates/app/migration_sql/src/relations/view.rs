@@ -37,7 +37,9 @@ pub(super) fn convert(
         ([], _) => None,
         ([operator], [table]) if table_copy::is_convertible(table) => Some((format!("{operator}/rows"), *table)),
         _ => {
-            return Ok(Outcome::Unfit("it has its own copies of tables, whose keys are encoded differently".to_owned()));
+            return Ok(Outcome::Unfit(
+                "it has its own copies of tables, whose keys are encoded differently".to_owned(),
+            ));
         }
     };
 
