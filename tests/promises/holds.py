@@ -263,6 +263,22 @@ def test_holds_end_by_default_a_week_after_the_write():
         app.wait_for_rows("SELECT name FROM daybook.readers WHERE status = 'lost'", [("out",), ("archive",)])
 
 
+def test_a_table_lifts_the_default_retention_once_its_owner_may_alter_the_topic():
+    with Deployment(settings=SETTINGS) as app:
+        kept, expiring = Topic(app, "kept"), Topic(app, "expiring")
+        app.create_user("ann")
+        app.sql("GRANT CREATE ON SCHEMA public TO ann", "GRANT READ ON TOPIC kept TO ann", "GRANT READ ON TOPIC expiring TO ann")
+        app.sql("CREATE TABLE kept (n int) FROM TOPIC kept", "CREATE TABLE expiring (n int) FROM TOPIC expiring", user="ann")
+
+        for change in ("GRANT ALTER_CONFIGS ON TOPIC kept TO ann", "REVOKE ALTER_CONFIGS ON TOPIC kept FROM ann"):
+            app.sql(change)
+            for topic in (kept, expiring):
+                topic.producer.produce(topic.name, '{"n": 1}', timestamp=1000)
+                assert topic.producer.flush(WAIT_SECONDS_MAX) == 0
+            app.wait_for_rows("SELECT count(*) FROM expiring", [(0,)])
+        app.expect("SELECT count(*) FROM kept", [(2,)])
+
+
 def test_truncate_is_refused_while_a_reader_would_not_notice_it():
     readers = {
         "SINK out": "CREATE SINK out FROM TOPIC log INTO TOPIC (topic = 'copy')",
