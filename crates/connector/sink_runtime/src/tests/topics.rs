@@ -74,7 +74,8 @@ async fn sinks_that_cannot_work_are_refused() {
     node.sql("CREATE SINK first FROM t INTO TOPIC (topic = 'taken')").await;
 
     for (rest, expected) in [
-        ("e INTO TOPIC (topic = 'e')", "an input of the sink itself"),
+        ("e INTO TOPIC (topic = 'e')", "its own input"),
+        ("e INTO TOPIC (topic = 'e', allow_cycle = 'true')", "an input of the sink itself"),
         ("e INTO TOPIC (topic = 'taken')", "already writes"),
         ("(SELECT * FROM e) INTO TOPIC (topic = 'x', mode = 'upsert')", "identify a row"),
         ("t INTO TOPIC (mode = 'append')", "only grows"),
