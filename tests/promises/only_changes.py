@@ -3,6 +3,7 @@
 from deployment import WAIT_MS_MAX, Deployment
 from harness import wait_until
 from harness.files import files_with
+from three_members import running_cluster, sql
 from timelines import back_up, restore
 from webhooks import Receiver
 
@@ -155,3 +156,70 @@ def test_the_rest_of_a_reload_does_not_remove_the_report_of_lost_changes():
 
         app.sql("ALTER SINK hook RELOAD")
         app.wait_for_rows("SELECT state, parked_rows FROM daybook.sinks", [("running", 0)])
+
+
+def park_first_row(app, columns):
+    """Returns the receiver, which refuses everything until the test changes that."""
+    app.upstream.sql(f"CREATE TABLE items ({columns})", "ALTER TABLE items REPLICA IDENTITY FULL", "INSERT INTO items VALUES (1, 5), (2, 6)")
+    app.capture()
+    receiver = send_changes(app, "feed", "items")
+    receiver.fails = lambda event: event["type"].startswith("row.")
+    app.migrate("UPDATE items SET shop = 7 WHERE id = 1")
+    app.wait_for_rows("SELECT count(*) > 0 FROM daybook.parked_rows", [(True,)])
+    return receiver
+
+
+def retried(app, receiver):
+    receiver.fails = lambda _event: False
+    app.sql("ALTER SINK feed RETRY")
+    app.wait_for_rows("SELECT state, parked_rows FROM daybook.sinks", [("running", 0)])
+    return set(delivered(app, "feed", receiver))
+
+
+def test_a_parked_row_is_retried_after_its_key_has_got_another_type():
+    with Deployment() as app:
+        receiver = park_first_row(app, "id int PRIMARY KEY, shop int")
+        app.sql("ALTER SINK feed PAUSE")
+        app.migrate("ALTER TABLE items ALTER id TYPE numeric(12, 0)")
+        app.restart()
+        app.sql("ALTER SINK feed RESUME")
+        assert {(kind, int(id), shop) for kind, id, shop in retried(app, receiver)} == {("upserted", 1, 7)}
+
+
+def test_a_parked_row_is_retried_after_its_key_has_got_another_column():
+    with Deployment() as app:
+        receiver = park_first_row(app, "id int PRIMARY KEY, shop int NOT NULL")
+        app.migrate("ALTER TABLE items DROP CONSTRAINT items_pkey, ADD PRIMARY KEY (shop, id)")
+        assert ("upserted", 1, 7) in retried(app, receiver)
+
+
+def test_a_parked_row_without_a_key_is_retried_after_a_column_was_added():
+    with Deployment() as app:
+        receiver = park_first_row(app, "id int, shop int")
+        app.migrate("ALTER TABLE items ADD note text DEFAULT 'none'")
+        deleted, upserted = sorted(retried(app, receiver))
+        assert (deleted[0], upserted[:4]) == ("deleted", ("upserted", 1, 7, "none"))
+
+
+def test_a_sink_leaves_a_member_that_has_missed_an_erasure():
+    receiver = Receiver()
+    with running_cluster() as cluster:
+        leader, _, absent = cluster.settle()
+        wait = f"WAIT FOR SINK feed TIMEOUT {WAIT_MS_MAX}"
+        for statement in ("CREATE TABLE people (id int PRIMARY KEY, name text)", "INSERT INTO people VALUES (1, 'ann'), (2, 'bob'), (3, 'cy')",
+                          "CREATE SINK feed FROM people INTO " + receiver.target("load = 'false'"), wait):
+            sql(leader, statement)
+        assert sql(absent, "SELECT count(*) FROM people") == [(3,)]
+        absent.stop()
+
+        for statement in ("UPDATE people SET name = 'sent' WHERE id = 1", wait, "ALTER SINK feed PAUSE", "UPDATE people SET name = 'ann' WHERE id = 1",
+                          "ERASE FROM people WHERE id = 2"):
+            sql(leader, statement)
+        assert receiver.take() == [("upserted", 1, "sent")]
+        cluster.settle()
+        leader.run("cluster", "lead", absent.node)
+
+        sql(absent, "ALTER SINK feed RESUME")
+        wait_until("the unsent changes", lambda: versions(receiver, "row.deleted") and versions(receiver, "row.upserted"))
+        assert set(receiver.take()) == {("deleted", 2), ("upserted", 1, "ann")}
+        wait_until("the sink on the leader", lambda: sql(absent, "SELECT member, state FROM daybook.sinks") == [(absent.node, "running")])

@@ -395,3 +395,21 @@ def test_the_shop_is_deployed_on_three_members_with_a_kill_in_the_middle():
             # This member has missed the build, and repeats it now.
             returned.execute(f"SET daybook.wait_ms = {WAIT_MS_MAX}")
             assert returned.execute("SELECT orders FROM accounts WHERE customer = 'c10'").fetchall() == [(299,)]
+
+
+def test_a_plan_says_which_readers_cannot_continue_with_the_difference():
+    def detail():
+        return [each["detail"] for each in json.loads(app.run("--json", "plan", project.path).stdout)]
+
+    receiver = Receiver()
+    with SignedIn() as app:
+        project = Project(app, f"""CREATE TABLE items (id int PRIMARY KEY, n int NOT NULL);
+            CREATE MATERIALIZED VIEW listed AS SELECT id, n FROM items WHERE true;
+            CREATE SINK feed FROM listed INTO {receiver.target()};""")
+        project.apply()
+        project.edit("WHERE true", "WHERE n > 0")
+        assert detail() == ["is built"]
+        project.edit("id, n FROM", "id, nullif(n, 1) AS n FROM")
+        assert detail() == ["is built; its subscriptions end"]
+        project.edit("AS n FROM", "AS n, -n AS negated FROM")
+        assert detail() == ["is built; its subscriptions end; its sinks send all rows"]

@@ -2,7 +2,9 @@
 
 import concurrent.futures
 import json
+import threading
 
+import psycopg
 from deployment import WAIT_MS_MAX, Deployment
 from harness import wait_until
 from webhooks import Receiver
@@ -262,18 +264,46 @@ def test_a_view_continues_if_its_input_gets_another_key():
         app.expect("SELECT * FROM summary", [(10, 1, 20100)])
 
 
+def picks(data="name", verb="CREATE"):
+    """An event for each part of an order. Those of one order have the same cause, stream and type."""
+    return f"""{verb} SINK feed FROM (SELECT 'pick-' || id AS stream, 'ToPick' AS type, jsonb_build_object('name', {data}) AS data, id::text AS cause,
+               id AS cause_position FROM orders JOIN parts ON of_order = id) INTO EVENTS (category = 'pick', cause_topic = 'orders')"""
+
+
+def start_picks(app):
+    app.run("topic", "create", "orders")
+    app.sql("CREATE TABLE orders (id int, key text FROM KEY) FROM TOPIC orders", "CREATE TABLE parts (of_order int, name text)",
+            "INSERT INTO orders (id, key) VALUES (1, '1'), (2, '2')", "INSERT INTO parts VALUES (1, 'tea')", picks())
+    wait(app)
+
+
+def add_part(app, name):
+    """Returns the names in all events."""
+    app.sql(f"INSERT INTO parts VALUES (1, '{name}')")
+    wait(app)
+    return [name for name, in app.sql("SELECT data ->> 'name' FROM events('pick') ORDER BY position")]
+
+
 def test_an_erasure_of_another_cause_does_not_hide_a_later_event():
     with Deployment() as app:
-        app.run("topic", "create", "orders")
-        app.sql("CREATE TABLE orders (id int, key text FROM KEY) FROM TOPIC orders", "CREATE TABLE parts (of_order int, name text)",
-                "INSERT INTO orders (id, key) VALUES (1, '1'), (2, '2')", "INSERT INTO parts VALUES (1, 'tea')",
-                """CREATE SINK feed FROM (SELECT 'pick-' || id AS stream, 'ToPick' AS type, jsonb_build_object('name', name) AS data, id::text AS cause,
-                   id AS cause_position FROM orders JOIN parts ON of_order = id) INTO EVENTS (category = 'pick', cause_topic = 'orders')""")
-        wait(app)
+        start_picks(app)
         app.run("erase", "--topic", "orders", "--key", "2", "--wait", status=None)
-        app.sql("INSERT INTO parts VALUES (1, 'cake')")
+        assert add_part(app, "cake") == ["tea", "cake"]
+
+
+def test_a_cause_gets_its_later_events_after_its_query_was_replaced():
+    with Deployment() as app:
+        start_picks(app)
+        app.sql(picks("upper(name)", "CREATE OR REPLACE"))
+        assert add_part(app, "cake") == ["tea", "CAKE"]
+
+        app.kill()
+        app.start()
+        assert add_part(app, "milk") == ["tea", "CAKE", "MILK"]
+
+        app.sql("DROP SINK feed", picks())
         wait(app)
-        assert app.sql("SELECT data ->> 'name' FROM events('pick') ORDER BY position") == [("tea",), ("cake",)]
+        assert add_part(app, "jam") == ["tea", "CAKE", "MILK", "jam"]
 
 
 def test_a_new_type_does_not_stop_a_sink_of_the_table_or_behind_a_view_that_casts():
@@ -343,3 +373,54 @@ def test_a_column_that_comes_and_goes_fails_no_update_that_does_not_name_it():
             updates += 1
             assert session.execute("UPDATE items SET n = n + 1 WHERE id = 1 RETURNING n").fetchall() == [(1 + updates,)]
         migrating.result()
+
+
+def test_a_column_of_a_busy_table_becomes_required_and_its_readers_continue():
+    def write():
+        with app.connect() as session:
+            while not is_done.is_set():
+                session.execute("UPDATE items SET n = n + 1 WHERE id = 1")
+
+    is_done = threading.Event()
+    with Deployment() as app, app.connect() as reader, app.connect() as subscriber, concurrent.futures.ThreadPoolExecutor() as pool:
+        app.sql(*ITEMS)
+        reader.execute("BEGIN")
+        assert reader.execute("SELECT count(*) FROM listed").fetchall() == [(200,)]
+        changes = subscriber.cursor().stream("SUBSCRIBE (SELECT id FROM items WHERE id >= 200)")
+        assert next(changes)[-1] == 200
+
+        writing = pool.submit(write)
+        try:
+            app.sql("ALTER TABLE items ADD CONSTRAINT labeled CHECK (label IS NOT NULL) NOT VALID", "ALTER TABLE items VALIDATE CONSTRAINT labeled",
+                    "ALTER TABLE items ALTER label SET NOT NULL", "ALTER TABLE items DROP CONSTRAINT labeled")
+        finally:
+            is_done.set()
+        writing.result()
+
+        assert app.refusal("INSERT INTO items (id) VALUES (0)").sqlstate == "23502"
+        app.sql("INSERT INTO items VALUES (201, 'new', 0)")
+        assert next(changes)[-1] == 201
+        assert reader.execute("SELECT count(*) FROM listed").fetchall() == [(200,)]
+        app.expect("SELECT count(*) FROM listed", [(201,)])
+        changes.close()
+
+
+def test_readers_that_cannot_continue_get_the_cause():
+    def error_of(read):
+        try:
+            read()
+        except psycopg.Error as error:
+            return error
+        raise AssertionError("the reader has continued")
+
+    with Deployment() as app, app.connect() as reader, app.connect() as subscriber:
+        app.sql(*ITEMS)
+        reader.execute("BEGIN")
+        reader.execute("SELECT count(*) FROM listed")
+        app.sql(replace("SELECT id, label, n FROM items"))
+        assert error_of(lambda: reader.execute("SELECT count(*) FROM listed")).sqlstate == "40001"
+
+        changes = subscriber.cursor().stream("SUBSCRIBE (SELECT id FROM items WHERE id >= 200)")
+        next(changes)
+        app.sql("ERASE FROM items WHERE id = 1")
+        assert "an erasure has removed rows" in str(error_of(lambda: next(changes)))

@@ -1,8 +1,9 @@
 //! Finds out whether this member could run a sink that is failing.
 //!
-//! The cause can be one member, which lacks a route to the target or a password file. So while a sink fails, every
-//! member reads its secrets and signs in to the target, without changing anything. If only some members succeed, one of
-//! them takes over the sink. If the target is down for all, nothing moves.
+//! The cause can be one member, which lacks a route to the target, a password file, or the changes that the sink has not
+//! sent. So while a sink fails, every member checks its input, reads its secrets and signs in to the target, without
+//! changing anything. If only some members succeed, one of them takes over the sink. If the target is down for all,
+//! nothing moves.
 //!
 //! A *sink* writes a table or a view to another system, its *target*. `AbilityChecks` decides when to run each
 //! `WorkCheck`, and records the results for the other members. `owner_verdict` says whether the owner of the sink still
@@ -11,18 +12,20 @@
 use std::sync::{Arc, Weak};
 
 use daybook_connector_api::lifecycle::Supervisor;
-use daybook_connector_api::sink::{TargetKind, TargetSpec, reach_servers};
+use daybook_connector_api::sink::{TargetError, TargetKind, TargetSpec, reach_servers};
 use daybook_connector_statements::sink::{SinkDefinition, SinkOptions, SinkState};
-use daybook_handle::{AbilityChecks, DefinitionKind, Work, WorkCheck, WorkKind};
+use daybook_handle::{AbilityChecks, DefinitionKind, StoredSink, Work, WorkCheck, WorkKind};
 use daybook_sql_catalog::CatalogItem;
-use daybook_text::SqlError;
-use daybook_view::OwnerVerdict;
+use daybook_view::{NextBatch, OwnerVerdict, SinkFeed, SinkPlan};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::append_growing_result::UNKNOWN_ROWS;
+use crate::fault::Fault;
 use crate::local_claims::LocalPaths;
-use crate::progress::{Report, from_json};
-use crate::runner::Environment;
+use crate::progress::{DeliveryProgress, Report, from_json};
+use crate::runner::{Environment, id_of};
+use crate::table_progress::{LoadState, StoredTables};
 
 /// The kind of a sink's target, and the spec of its first table, if it has one.
 type FirstTarget = (&'static TargetKind, Option<TargetSpec>);
@@ -53,9 +56,9 @@ fn work_checks(environment: &Arc<Environment>) -> Vec<WorkCheck> {
     definitions.of_kind(DefinitionKind::Sink).filter_map(|item| work_check(environment, item)).collect()
 }
 
-/// `None` for a sink that must not connect now, or whose target is this cluster.
+/// `None` for a sink that must not connect now.
 fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<WorkCheck> {
-    let sink = item.sink().ok().filter(|sink| !sink.paused && sink.written_topic().is_none())?.clone();
+    let sink = item.sink().ok().filter(|sink| !sink.paused)?.clone();
     // A copy, or a second region that takes over, can have paused a sink whatever its own options say.
     if item.is_paused_by_server() {
         return None;
@@ -70,7 +73,7 @@ fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<Work
         OwnerVerdict::Stopped(reason) => Err(reason),
         // Its first table can be one that the owner may not read.
         OwnerVerdict::WithoutTables(_) => Ok((environment.options_of(&sink).map_err(|error| error.message)?, None)),
-        _ => first_target(&environment, &sink).map_err(|error| error.message),
+        _ => first_target(&environment, &sink).map_err(|fault| TargetError::from(fault).to_string()),
     };
     let check = async move {
         let (options, target) = spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
@@ -87,7 +90,7 @@ fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<Work
 fn first_target(
     environment: &Environment,
     sink: &SinkDefinition,
-) -> Result<(SinkOptions, Option<FirstTarget>), SqlError> {
+) -> Result<(SinkOptions, Option<FirstTarget>), Fault> {
     let options = environment.options_of(sink)?;
     let plans = match sink.input.has_several_tables() {
         true => environment.views.plan_sink_tables_or_omit(sink, &mut |_, _| true)?,
@@ -96,5 +99,27 @@ fn first_target(
 
     let (kind, mut specs) = environment.targets_of(sink, &plans, &options)?;
     LocalPaths::expect_claims(&environment.shard, sink, kind, &plans, &mut specs)?;
+    check_input(&environment.shard.sink(sink.name.clone()), sink, plans)?;
     Ok((options, kind.map(|kind| (kind, specs.into_iter().next()))))
+}
+
+/// Fails if this member lacks unsent changes that no load can replace, for example because it was down during a migration.
+fn check_input(stored: &StoredSink, sink: &SinkDefinition, plans: Vec<SinkPlan>) -> Result<(), Fault> {
+    let progress: DeliveryProgress = from_json(&stored.progress)?;
+    let Some(committed) = progress.last_commit().map(|commit| commit.lsn) else { return Ok(()) };
+    let tables = StoredTables::read(stored)?;
+
+    for plan in plans {
+        let table = tables.get(id_of(&plan));
+        match plan.feed {
+            SinkFeed::View(view) if sink.skips_load() && table.load == LoadState::Complete => {
+                view.check_changes_after(table.reached(committed))?;
+            }
+            SinkFeed::Growing(input) if input.next_batch(committed)? == NextBatch::Unknown => {
+                return Err(TargetError::invalid(UNKNOWN_ROWS).into());
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }

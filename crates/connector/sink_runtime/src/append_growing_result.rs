@@ -46,9 +46,9 @@ const INPUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SKIPPED_ROWS_MAX: usize = 16_384;
 const AWAITS_SWITCH: &str =
     "a statement or an erasure is about to replace its view; daybook.erasures lists the erasures";
-const UNKNOWN_ROWS: &str = "this member has computed the result again, and its input at the position of the sink is no \
-    longer available, so it cannot tell which rows are new; make another member the leader, or drop the sink and create it \
-    again";
+pub(crate) const UNKNOWN_ROWS: &str = "this member has computed the result again, and its input at the position of the \
+    sink is no longer available, so it cannot tell which rows are new. The sink moves to a member that can. If there is \
+    none, drop the sink and create it again";
 
 struct Batches {
     writer: TargetWriter,

@@ -9,10 +9,11 @@
 //! That is not enough if a user changes the query to two hours. The stored result of the view, its *state*, is then
 //! built again, and emits the event a second time for an order that expired 30 minutes ago. Therefore each event has a
 //! tag, which is a hash of its cause, its stream and its type. When the state changes, the sink stores the end offsets
-//! of its topic, and from then on it omits a row if an event before those offsets has its tag. One state can still emit
-//! several events with the same tag, such as one for each item of an order. The first of them can be appended while the
-//! others are parked. So a row is compared with the tags before it is parked, and not when it is retried. A state that
-//! is built for an erasure has the same query, and continues after the last batch, so it needs no such comparison.
+//! of its topic. From then on, it omits a row while more events before those offsets have its tag than the new state has
+//! produced rows with it. So an order whose second item arrives after the change still gets its second event. The first
+//! event of a tag can be appended while the others are parked. A row is therefore compared with the tags before it is
+//! parked, and not when it is retried. A state that is built for an erasure has the same query, and continues after the
+//! last batch, so it needs no such comparison.
 //!
 //! Each batch ends at an LSN, its *mark*. The same rule applies if a batch was interrupted, and the view then computes
 //! other rows for it. So a commit must have all events of a cause or none, and the sink divides a batch only between
@@ -59,7 +60,7 @@ pub(crate) use self::rows::check_columns;
 use self::rows::{DerivedEvent, EventRows};
 use crate::cycles::CycleCheck;
 use crate::fault::Fault;
-use crate::progress::{SinkLog, from_json, to_json};
+use crate::progress::{DeliveryProgress, SinkLog, from_json, to_json};
 use crate::runner::Environment;
 use crate::topic_target::{COMMIT_ENTRY_BYTES_MAX, deleted, derived_from};
 
@@ -276,17 +277,31 @@ impl EventTarget {
         Ok((0..batch.rows.num_rows()).map(|row| rows.event(row, self.sink.first_name(), topic, &causes)).collect())
     }
 
-    /// Those tags of `events` that an event of an earlier state has.
-    fn earlier_tags(&self, events: &[EventOfRow]) -> Result<BTreeSet<String>, Fault> {
-        let ends = &self.stored.earlier_ends;
-        if ends.iter().all(|end| *end == Offset(0)) {
+    /// The tags of the `events` of `batch` that must be omitted: earlier states have appended more events with that tag
+    /// than this one has produced rows before the batch.
+    fn earlier_tags(&self, batch: &SinkBatch, events: &[EventOfRow]) -> Result<BTreeSet<String>, Fault> {
+        if self.stored.earlier_ends.iter().all(|end| *end == Offset(0)) {
             return Ok(BTreeSet::new());
         }
+        let tags = || events.iter().map(|event| Some(&event.as_ref().ok()?.as_ref()?.tag));
+        let appended = self.appended_earlier(tags().flatten().map(|tag| (tag.clone(), 0)).collect())?;
+        if appended.is_empty() {
+            return Ok(appended);
+        }
 
-        let tags = BTreeSet::from_iter(events.iter().flatten().flatten().map(|event| event.tag.clone()));
+        let progress: DeliveryProgress = from_json(&self.log.stored().progress)?;
+        let start = progress.batch.expect("the log has a batch before its rows are sent").start;
+        let counts = tags().zip(self.view.count_equal_events(&batch.rows, start)?);
+        self.appended_earlier(counts.filter_map(|(tag, count)| Some((appended.get(tag?)?.clone(), count))).collect())
+    }
+
+    /// The tags with which earlier states have appended more events than the given number.
+    fn appended_earlier(&self, counts: BTreeMap<String, usize>) -> Result<BTreeSet<String>, Fault> {
+        let ends = &self.stored.earlier_ends;
         let is_earlier = |found: Located| ends.get(found.partition.0 as usize).is_some_and(|end| found.offset < *end);
-        let first = self.log.shard.first_with_tags(self.stored.topic, tags.iter().cloned().collect())?;
-        Ok(tags.into_iter().zip(first).filter(|(_, first)| first.is_some_and(is_earlier)).map(|(tag, _)| tag).collect())
+        let found = self.log.shard.nth_with_tags(self.stored.topic, counts.clone().into_iter().collect())?;
+        let tags = counts.into_keys().zip(found).filter(|(_, found)| found.is_some_and(is_earlier));
+        Ok(tags.map(|(tag, _)| tag).collect())
     }
 
     /// Whether `stream` was permanently deleted. `known` caches the answers. If a stream is deleted after this call,
@@ -379,7 +394,7 @@ impl Target for EventTarget {
 
         let topic = self.topic()?;
         let events = self.events(batch, &topic).await?;
-        let earlier = if is_retry { BTreeSet::new() } else { self.earlier_tags(&events)? };
+        let earlier = if is_retry { BTreeSet::new() } else { self.earlier_tags(batch, &events)? };
 
         let mut refusals = BatchRefusals::new(&batch.order_keys);
         let mut tombstoned = BTreeMap::new();
@@ -403,7 +418,7 @@ impl Target for EventTarget {
         self.begin_state_if_recomputed(batch.lsn)?;
         let topic = self.topic()?;
         let events = self.convert(batch, &topic, &self.read_topics())?;
-        let earlier = self.earlier_tags(&events)?;
+        let earlier = self.earlier_tags(batch, &events)?;
 
         let is_repeated = |row: &usize| matches!(&events[*row], Ok(Some(event)) if earlier.contains(&event.tag));
         Ok((0..events.len()).filter(is_repeated).collect())

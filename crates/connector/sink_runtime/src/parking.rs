@@ -179,6 +179,39 @@ impl Parking {
         self.rows().any(|parked| parked.row.table() == Some(table))
     }
 
+    /// Like [`Self::has_rows_of`], but a row also counts while its delivery is not committed.
+    pub fn stores_rows_of(&self, table: &str) -> bool {
+        self.ids.keys().any(|row| row.table() == Some(table))
+    }
+
+    pub fn keys_of(&self, table: &str) -> Vec<RowKey> {
+        let upserts = self.rows().filter_map(|parked| parked.row.as_upsert());
+        upserts.filter(|(own, _)| *own == table).map(|(_, key)| key.clone()).collect()
+    }
+
+    /// Replaces each parked key of `table` by the listed ones, and makes those due. No delivery may be uncommitted.
+    pub fn replace_keys(
+        &mut self,
+        table: &str,
+        keys: impl Iterator<Item = (RowKey, Vec<RowKey>)>,
+        last_id: &mut u64,
+    ) -> Result<(), Fault> {
+        assert!(self.delivered.is_empty(), "only a commit removes a row that was sent");
+        // A new key can equal another old one, so all old keys leave first.
+        let mut replacing = Vec::new();
+        for (old, new) in keys.filter(|(old, new)| std::slice::from_ref(old) != new) {
+            let old = RowId::upsert(table, old);
+            let parked = &self.rows[&self.ids[&old]];
+            replacing.extend(new.into_iter().map(|key| Parked { row: RowId::upsert(table, key), ..parked.clone() }));
+            self.deliver(&old);
+        }
+        self.remove_delivered();
+
+        replacing.into_iter().try_for_each(|parked| self.park(parked, last_id))?;
+        self.retry_where(|parked| parked.row.table() == Some(table));
+        Ok(())
+    }
+
     pub fn contains(&self, row: &RowId) -> bool {
         self.ids.contains_key(row)
     }

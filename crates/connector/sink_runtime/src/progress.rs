@@ -96,6 +96,9 @@ pub(crate) struct DeliveryProgress {
     /// Parked rows that are delivered if the commit with this version has succeeded.
     pub delivering: Option<(WriteVersion, Vec<u64>)>,
     pub last_parked_id: u64,
+    /// For a sink without a load, the columns of the keys of its parked rows, by the ids of their tables.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub parked_keys: BTreeMap<String, String>,
     pub rows_written: u64,
     /// For appends, whether the target must have any rows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

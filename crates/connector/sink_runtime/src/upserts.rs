@@ -31,6 +31,7 @@
 mod changes;
 mod check_target;
 mod load;
+mod parked_keys;
 mod send;
 mod verify;
 
@@ -121,6 +122,7 @@ pub(crate) async fn run(
         when_readable(&view.view, || view.check_switches()).await?;
     }
     let mut sink = Upserts::resume(connection, views, scratch)?;
+    sink.convert_parked_keys().await?;
     sink.refuse_to_undo_writes(ahead).await?;
     // This also ends the protection of the target after a restore.
     sink.writer.save().await?;

@@ -105,6 +105,8 @@ pub(crate) struct TargetWriter {
     pub tables: StoredTables,
     pub parking: Parking,
     pub refused_keys: RefusedKeys,
+    /// For a sink without a load, what [`DeliveryProgress::parked_keys`] gets for each table that has parked rows.
+    pub described_keys: BTreeMap<String, String>,
     /// How far the input was written or parked.
     pub position: SinkPosition,
     pub checks: CheckSchedule,
@@ -532,6 +534,8 @@ impl TargetWriter {
     pub async fn save(&mut self) -> Result<(), Fault> {
         self.progress.tables = self.tables.recent().clone();
         self.progress.has_lost_records = self.parking.rows().any(Parked::is_loss);
+        let parked_keys = self.described_keys.iter().filter(|(table, _)| self.parking.stores_rows_of(table));
+        self.progress.parked_keys = parked_keys.map(|(table, key)| (table.clone(), key.clone())).collect();
         self.refused_keys.save_new_keys(&self.connection.log).await?;
         let parked = self.parking.take_changes();
         if parked.is_empty() && self.saved == self.progress {

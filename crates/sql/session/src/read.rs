@@ -192,7 +192,7 @@ impl Reader<'_> {
                     if is_fixed
                         || wait_limit.is_over() && (is_repeated || !planned.uses.views.is_empty() && attempt > 0)
                     {
-                        return Err(final_error(error));
+                        return Err(final_error(error, is_fixed && !is_past));
                     }
                     if is_repeated {
                         Box::pin(next_step(planned)).await;
@@ -341,7 +341,13 @@ async fn prepare_tables(planned: &Planned, at: &ReadAt, lsn: Lsn) {
 }
 
 /// Converts a position error to the one reported once retries have stopped.
-fn final_error(mut error: SqlError) -> SqlError {
+fn final_error(mut error: SqlError, is_in_transaction: bool) -> SqlError {
+    // For example, a view was replaced after the transaction had begun.
+    if is_in_transaction && error.sqlstate == PASSED {
+        return SqlError::new(sqlstate::SERIALIZATION_FAILURE, error.message)
+            .with_detail("since the transaction began, it was replaced or erased, or has changed too much")
+            .with_hint("run the transaction again");
+    }
     error.sqlstate = if error.sqlstate == NOT_YET { sqlstate::QUERY_CANCELED } else { GONE };
     error
 }

@@ -4,6 +4,7 @@
 
 pub(crate) mod chunks;
 pub(crate) mod contained_events;
+mod event_counts;
 pub(crate) mod failing_rows;
 pub(crate) mod index;
 pub(crate) mod published;

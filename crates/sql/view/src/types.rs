@@ -1,6 +1,7 @@
 //! The plain values that all other folders use: errors, statuses, options, positions and columns.
 
 pub(crate) mod columns;
+pub(crate) mod continuity;
 pub(crate) mod definition;
 pub(crate) mod error;
 pub(crate) mod invalid_and_late_records;

@@ -123,9 +123,10 @@ daybook_net::ipc::requests! {
     /// Up to `max` events of a partition at or after `from`, and the position at which to continue. `None` at the end.
     PartitionEvents pub fn partition_events(id: PartitionId, from: Position, max: usize)
         -> Result<Option<(Vec<Located>, Position)>, QueryError> = find_events(shard, id, from, max);
-    /// For each of `tags`, the first event of `topic` that has it. The tags must be unique to that topic.
-    FirstWithTags pub fn first_with_tags(topic: TopicId, tags: Vec<String>) -> Result<Vec<Option<Located>>, QueryError> =
-        tags.iter().map(|tag| shard.streams().first_with_tag(topic, tag.as_bytes()).map_err(failed)).collect();
+    /// For each tag, the event of `topic` that has it and follows that many others. The tags must be unique to that topic.
+    NthWithTags pub fn nth_with_tags(topic: TopicId, tags: Vec<(String, usize)>)
+        -> Result<Vec<Option<Located>>, QueryError> =
+        tags.iter().map(|(tag, earlier)| shard.streams().nth_with_tag(topic, tag.as_bytes(), *earlier).map_err(failed)).collect();
     /// Those of `topics` in which a stream has metadata or a tombstone.
     WithLimitedStreams pub fn with_limited_streams(topics: Vec<TopicId>) -> Result<Vec<TopicId>, QueryError> =
         topics_with_limited_streams(shard, topics);

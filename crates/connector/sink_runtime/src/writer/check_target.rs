@@ -145,7 +145,7 @@ impl TargetWriter {
     }
 
     /// Parks an entry that reports missing or wrong rows in the target, until a user skips it.
-    pub(super) fn park_loss(&mut self, row: RowId, reason: String) -> Result<(), Fault> {
+    pub fn park_loss(&mut self, row: RowId, reason: String) -> Result<(), Fault> {
         tracing::error!(sink = self.connection.log.name, reason, "the target of a sink can differ from its input");
         let entry = Parked {
             row,

@@ -184,6 +184,7 @@ impl TargetWriter {
             first_unsent: Vec::new(),
             parking: Parking::restore(connection.log.shard.parked_rows(connection.log.name.clone()))?,
             refused_keys: RefusedKeys::restore(from_json::<Report>(&stored.report)?.refused_keys),
+            described_keys: Default::default(),
             version: WriteVersion::start_of(connection.epoch),
             connection,
             progress,

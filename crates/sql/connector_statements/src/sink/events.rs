@@ -22,6 +22,8 @@ pub const STREAM_COLUMN: &str = "stream";
 pub const CAUSE_POSITION_COLUMN: &str = "cause_position";
 /// The rows with the same position are sorted by this column, if there is one.
 pub const ORDINAL_COLUMN: &str = "ordinal";
+/// The columns by which a sink recognizes an event that it has appended with an earlier query.
+pub const IDENTIFYING_COLUMNS: [&str; 4] = ["cause", CAUSE_POSITION_COLUMN, STREAM_COLUMN, "type"];
 
 impl SinkDefinition {
     /// Whether it is a sink `INTO EVENTS`.

@@ -98,7 +98,7 @@ pub(super) async fn stop_appends(
         let named = view_in_message(privileges, draft.base(), sink);
         let message = format!("{named} has not delivered the rows of its present query, so nothing was changed");
         SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-            "daybook.sinks has its state; resume it or repair its target, or drop it if its query has failed",
+            "daybook.sinks has its state; resume it or repair its target, and run the statement again, or else drop the sink",
         )
     };
     let views = &shared.views;

@@ -29,7 +29,8 @@ use uuid::Uuid;
 use super::held::malformed;
 use super::{Change, HistoryGap, Piece, decode_change, encode_change};
 use crate::store::row_codec::RowCodec;
-use crate::types::columns::{batch_of, converted, decode_schema, encode_schema, has_same_type, position_of};
+use crate::types::columns::{batch_of, converted, decode_schema, encode_schema, position_of};
+use crate::types::continuity::{Need, continued_at};
 use crate::types::run_error::{RunError, cannot_encode, state_failed};
 
 /// Has the pieces by their numbers, and the keys below.
@@ -177,13 +178,10 @@ impl Inherited {
         Some(self.columns.get_or_init(|| [Arc::clone(following), Arc::clone(following)]))
     }
 
-    /// Whether all its changes have the values of `column`. With `needs_type`, they must also have its type.
-    pub fn has_column(&self, column: &Field, needs_type: bool) -> bool {
+    /// Whether a reader of `column` can continue through all its changes.
+    pub fn has_column(&self, column: &Field, need: Need) -> bool {
         let Some(schemas) = self.columns.get() else { return false };
-        let [earlier, new] = schemas.each_ref().map(|schema| {
-            let found = schema.field(position_of(schema, column)?);
-            (!needs_type || found.data_type() == column.data_type() && has_same_type(found, column)).then_some(found)
-        });
+        let [earlier, new] = schemas.each_ref().map(|schema| Some(schema.field(continued_at(column, schema, need)?)));
         let is_common = |new: &Field| self.summary.common_columns.as_ref().is_none_or(|all| all.contains(new.name()));
         earlier.is_some() && new.is_some_and(is_common)
     }

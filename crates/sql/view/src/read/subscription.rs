@@ -440,6 +440,11 @@ impl Subscription {
     }
 
     fn fell_behind(&self, resume: Lsn) -> SubscriptionError {
-        SubscriptionError::FellBehind { view: self.view.name(), at: self.at, resume }
+        let view = self.view.name();
+        let erasures = self.view.shard.erasures();
+        if self.view.all_topics().iter().any(|topic| erasures.last_of(*topic) > self.from) {
+            return SubscriptionError::Erased { view };
+        }
+        SubscriptionError::FellBehind { view, at: self.at, resume }
     }
 }

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::history::{HistoryGap, Inherited, Piece, Switch};
 use crate::relation::shared::SharedView;
 use crate::state::published::Published;
+use crate::types::continuity::Need;
 
 /// What one reader follows. The reader stores its LSN itself, together with the effect of the changes.
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +142,7 @@ impl Cursor {
 
         // Each switch must end in the history, and is converted to the columns, with which the next one begins.
         let present_columns = view.identified_columns();
+        let need = if is_sink { Need::Values } else { Need::Type };
         let mut following = (Some(present), &present_columns);
         for switch in path.switches.iter().rev() {
             let histories = switch.summary.histories;
@@ -148,10 +150,10 @@ impl Cursor {
             let [earlier_columns, _] = switch.columns(following.1).filter(|_| is_joined).ok_or(gap)?;
             following = (histories.map(|[earlier, _]| earlier), earlier_columns);
 
-            if !columns.iter().all(|column| switch.has_column(present_columns.field(*column), !is_sink)) {
+            if !columns.iter().all(|column| switch.has_column(present_columns.field(*column), need)) {
                 return Err(gap);
             }
-            let has_whole_rows = present_columns.fields().iter().all(|column| switch.has_column(column, false))
+            let has_whole_rows = present_columns.fields().iter().all(|column| switch.has_column(column, Need::Values))
                 && !switch.summary.subject.has_erased_rows(&view.shard.erasures());
             if !has_whole_rows {
                 path.whole_from = path.whole_from.max(switch.summary.end);

@@ -18,6 +18,7 @@
 //! has the columns and the key, but cannot be read.
 
 mod description;
+mod earlier_keys;
 mod growing_view;
 mod json_shapes;
 pub(crate) mod key_choice;

@@ -44,6 +44,7 @@ use daybook_types::{Lsn, TimestampMs};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::state::event_counts::EventCounts;
 use crate::state::sink_batch_marks::SinkMarks;
 use crate::state::step::Goal;
 use crate::store::row_codec::{RowCodec, STORAGE_KEY_BYTES_MAX};
@@ -91,6 +92,8 @@ pub(crate) struct Outbox {
     /// The store has no key before this one.
     first_key: Bytes,
     has_more_removals: bool,
+    /// Set for a sink that appends events.
+    event_counts: Option<EventCounts>,
     /// Whether the view has stopped reading its input, because too many rows are waiting.
     pub is_blocking: bool,
 }
@@ -150,6 +153,7 @@ impl Outbox {
             unstored_bytes: 0,
             first_key: Bytes::new(),
             has_more_removals: false,
+            event_counts: sorts_by_cause.then(|| EventCounts::open(tables, schema)).transpose()?,
             is_blocking: false,
         })
     }
@@ -165,6 +169,9 @@ impl Outbox {
 
     /// Adds changes of the current step, which has the time `time`.
     pub fn add(&mut self, changes: &ZBatch, time: TimestampMs) -> Result<(), RunError> {
+        if let Some(counts) = &mut self.event_counts {
+            counts.add(changes, self.current, self.summary.delivered)?;
+        }
         let Some(mark) = self.current else { return Ok(()) };
         let rows =
             changes.rows.project(&self.order).and_then(|rows| self.codec.encode(&rows)).map_err(cannot_encode)?;
@@ -257,6 +264,11 @@ impl Outbox {
             .map_err(cannot_encode)
     }
 
+    /// For each of the `events`, how many rows with its cause, stream and type were added up to `mark`.
+    pub fn count_equal_events(&self, events: &RecordBatch, mark: Lsn) -> Result<Vec<usize>, RunError> {
+        self.event_counts.as_ref().expect("only a sink of events asks").before(events, mark)
+    }
+
     /// The number of rows that it keeps.
     pub fn count(&self) -> u64 {
         u64::try_from(self.digest(Lsn(0)..Lsn(u64::MAX)).rows).unwrap_or(0)
@@ -269,7 +281,7 @@ impl Outbox {
 
     /// The memory that the next checkpoint frees.
     pub fn dirty_bytes(&self) -> usize {
-        self.unstored_bytes
+        self.unstored_bytes + self.event_counts.as_ref().map_or(0, EventCounts::dirty_bytes)
     }
 
     /// Whether the last checkpoint has left delivered rows in the store.
@@ -290,10 +302,12 @@ impl Outbox {
             let value = [&entry.copies.to_be_bytes()[..], &entry.long_row[..]].concat();
             batch.put(&self.table, key, value).map_err(state_failed)?;
         }
+        self.event_counts.iter().try_for_each(|counts| counts.commit_into(batch))?;
         batch.put(meta, SUMMARY, self.summary.encode()).map_err(state_failed)
     }
 
     pub fn committed(&mut self) {
+        self.event_counts.iter_mut().for_each(EventCounts::committed);
         self.unstored.clear();
         self.unstored_bytes = 0;
     }

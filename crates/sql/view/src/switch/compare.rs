@@ -20,6 +20,7 @@ use crate::history::{Inherited, InheritedStore, Piece, PieceHead, Subject, Summa
 use crate::store::difference::{counted_once, difference};
 use crate::store::row_codec::RowCodec;
 use crate::types::columns::{nullable, position_of, with_columns};
+use crate::types::continuity::{Need, continues_with_whole_rows};
 use crate::types::position::before;
 use crate::types::run_error::{RunError, cannot_encode};
 
@@ -81,7 +82,7 @@ impl Comparison<'_> {
             self.add(&mut written, head, ZBatch::inserts(RecordBatch::new_empty(Arc::clone(&earlier.columns))))?;
         }
 
-        let has_same_columns = earlier.columns == new.columns;
+        let has_same_columns = continues_with_whole_rows([&earlier.columns, &new.columns], Need::Type);
         let summary = Summary {
             subject: subject.clone(),
             oldest,

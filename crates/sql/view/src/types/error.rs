@@ -60,6 +60,8 @@ pub enum SubscriptionError {
          as of LSN {resume} or later, or from a snapshot"
     )]
     FellBehind { view: String, at: Lsn, resume: Lsn },
+    #[error("an erasure has removed rows of \"{view}\", so the subscription cannot continue; subscribe again")]
+    Erased { view: String },
     #[error(
         "the changes of table \"{table}\" at LSN {lsn} are too large for the subscription; subscribe again, and use \
          smaller transactions or raise sql.view_memory_bytes_max"

@@ -141,14 +141,16 @@ impl StreamIndex {
         Ok(found)
     }
 
-    /// The first event of `topic` that has `tag`, even if its record was removed. Only the first few events with that tag
-    /// are examined, so use it for tags that are unique to one topic.
-    pub fn first_with_tag(&self, topic: TopicId, tag: &[u8]) -> Result<Option<Located>, KvError> {
+    /// The event of `topic` that has `tag` and follows `earlier` such events, even if its record was removed. Only a few
+    /// events of other topics are passed over, so use it for tags that are unique to one topic.
+    pub fn nth_with_tag(&self, topic: TopicId, tag: &[u8], mut earlier: usize) -> Result<Option<Located>, KvError> {
         let term = IndexTerm::of_tag(tag).0;
-        for position in self.term_positions(term, Position(0), Order::Ascending, TAGGED_EVENTS_MAX)? {
+        let limit = earlier.saturating_add(TAGGED_EVENTS_MAX);
+        for position in self.term_positions(term, Position(0), Order::Ascending, limit)? {
             let found = self.located(position, Order::Ascending, 1)?.pop();
             if found.as_ref().is_some_and(|found| found.position == position && found.topic == Some(topic)) {
-                return Ok(found);
+                let Some(remaining) = earlier.checked_sub(1) else { return Ok(found) };
+                earlier = remaining;
             }
         }
         Ok(None)

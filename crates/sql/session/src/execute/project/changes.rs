@@ -101,6 +101,12 @@ pub(crate) async fn add_builds_and_losses(
         if change.detail.is_empty() {
             change.detail = if change.action == "rebuild" { "an input changes" } else { "is built" }.to_owned();
         }
+        // A run describes its draft before each commit.
+        for interruption in draft.interruptions(view).into_iter().filter(|_| old.is_some()) {
+            if !change.detail.contains(interruption) {
+                change.detail = format!("{}; {interruption}", change.detail);
+            }
+        }
         change.loss = cause.map(|cause| format!("a part of its result, because {cause}")).unwrap_or_default();
         if old.is_some_and(|old| sink_with_failed_rows(&session.shared, &old.name).is_some()) {
             change.loss = "the rows for which its query has failed, unless you first run DROP SINK".to_owned();

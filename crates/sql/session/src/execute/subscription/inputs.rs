@@ -177,7 +177,7 @@ impl Input {
 
 pub(super) fn ended(error: &SubscriptionError) -> SqlError {
     match error {
-        SubscriptionError::FellBehind { .. } | SubscriptionError::TooLarge { .. } => {
+        SubscriptionError::FellBehind { .. } | SubscriptionError::Erased { .. } | SubscriptionError::TooLarge { .. } => {
             SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
                 .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error")
         }

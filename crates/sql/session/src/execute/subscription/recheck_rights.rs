@@ -191,7 +191,8 @@ impl Guard {
     }
 
     /// A subscription decodes an append-only table as it was planned. After a change of `NOT NULL`, the subscription
-    /// and the table would disagree on which records are valid rows. For a *captured* table, which a source copies from
+    /// and the table would disagree on which records are valid rows. Over stored rows, its plan only relies on the columns
+    /// that it reads to have no NULL. For a *captured* table, which a source copies from
     /// another database, the plan can also contain how a column is compared, such as the order of the labels of an
     /// enum.
     fn has_changed_columns(&self, name: &str, current: &SqlCatalog) -> bool {
@@ -206,6 +207,9 @@ impl Guard {
             Some(now) if is_captured => {
                 (now.comparison != column.comparison || now.locale != column.locale)
                     && self.columns.contains(&(name.to_owned(), at))
+            }
+            Some(now) if old.is_keyed() => {
+                now.nullable && !column.nullable && self.columns.contains(&(name.to_owned(), at))
             }
             Some(now) => now.nullable != column.nullable,
             // The column was dropped. If it was NOT NULL, the records of Kafka producers that lack it now become rows.

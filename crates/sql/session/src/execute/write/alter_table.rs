@@ -19,9 +19,10 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
+use datafusion::sql::sqlparser::ast::Expr;
 use daybook_auth::{Operation, Resource};
 use daybook_command::{DefinitionKind, SequenceValue};
-use daybook_query::{SqlError, to_sql_error};
+use daybook_query::{SqlError, columns_of, parse_expression, to_sql_error};
 use daybook_sql_catalog::{CatalogItem, IndexKind, SqlCatalog};
 use daybook_statement::TableAction;
 use daybook_statement::write::TableName;
@@ -184,12 +185,17 @@ async fn rename_column(session: &mut SessionState, item: &CatalogItem, column: &
 /// that read the topic itself have omitted these records, and so are built again.
 async fn refresh_schema(session: &mut SessionState, item: &CatalogItem) -> Result<(), SqlError> {
     let refreshed = with_schemas(&session.privileges, &without_schema_ids(item.create_table()?)?)?;
+    let rebuilds_views = views_decode_records(&session.definitions(), item)?;
+    store_table(session, &refreshed, rebuilds_views).await?;
+    validate_unique_again(session, &item.name).await
+}
+
+/// Whether a view of the table decodes its records itself, and so does not follow a change of which records are valid.
+fn views_decode_records(definitions: &SqlCatalog, item: &CatalogItem) -> Result<bool, SqlError> {
     let table = item.table()?;
     let reads_topic =
         |user: &Arc<CatalogItem>| user.binding().is_some_and(|binding| binding.topics.named.contains_key(&table.topic));
-    let rebuilds_views = !table.is_keyed() || session.definitions().users(&item.name).any(reads_topic);
-    store_table(session, &refreshed, rebuilds_views).await?;
-    validate_unique_again(session, &item.name).await
+    Ok(!table.is_keyed() || definitions.users(&item.name).any(reads_topic))
 }
 
 async fn drop_constraint(
@@ -252,7 +258,7 @@ async fn validate_rows(session: &mut SessionState, table: &TableDefinition) -> R
     Ok(())
 }
 
-/// An append-only table omits a record that has NULL in a NOT NULL column, so its views are built again.
+/// As in PostgreSQL, a validated `CHECK (column IS NOT NULL)` replaces the scan, so concurrent writes are no conflict.
 async fn set_nullable(
     session: &mut SessionState,
     item: &CatalogItem,
@@ -267,21 +273,35 @@ async fn set_nullable(
 
     let changed = item.create_table()?.with_nullable(at, nullable)?;
     if !nullable {
-        let has_nulls = |batch: RecordBatch| std::future::ready(batch.column(0).null_count() > 0);
-        if columns_of_table(session, table, &table.columns[at..=at])
-            .await?
-            .try_any(has_nulls)
-            .await
-            .map_err(to_sql_error)?
-        {
-            let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
-            return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
+        let is_proven = write_snapshot(session).await?.lsn >= item.altered
+            && table.checks.iter().any(|check| check.is_validated && forbids_null(&check.expression, column));
+        if !is_proven {
+            refuse_nulls(session, table, at).await?;
         }
-        require_no_later_rows(&session.shared, &session.at, table);
         skip_removed_rows(session, item).await?;
     }
-    store_table(session, &changed, true).await?;
+
+    // The plan of a view can rely on a column that has had no NULL.
+    let rebuilds_views = nullable || views_decode_records(&session.definitions(), item)?;
+    store_table(session, &changed, rebuilds_views).await?;
     validate_unique_again(session, &item.name).await
+}
+
+fn forbids_null(condition: &str, column: &str) -> bool {
+    let tests_column = |tested: &Expr| matches!(tested, Expr::Identifier(_)) && columns_of(condition).contains(column);
+    parse_expression(condition).is_ok_and(|condition| matches!(condition, Expr::IsNotNull(tested) if tests_column(&tested)))
+}
+
+async fn refuse_nulls(session: &mut SessionState, table: &TableDefinition, at: usize) -> Result<(), SqlError> {
+    let has_nulls = |batch: RecordBatch| std::future::ready(batch.column(0).null_count() > 0);
+    let values = columns_of_table(session, table, &table.columns[at..=at]).await?;
+    if values.try_any(has_nulls).await.map_err(to_sql_error)? {
+        let column = &table.columns[at].name;
+        let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+        return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
+    }
+    require_no_later_rows(&session.shared, &session.at, table);
+    Ok(())
 }
 
 async fn restart(

@@ -11,7 +11,7 @@ use super::Subscription;
 use crate::read::subscription::route::Route;
 use crate::relation::links::Role;
 use crate::relation::shared::SharedView;
-use crate::types::columns::nullable;
+use crate::types::continuity::{Need, continues_with_whole_rows};
 use crate::types::error::SnapshotError;
 use crate::types::position::before;
 
@@ -29,10 +29,7 @@ impl Subscription {
 
     /// Continues with the view `new`, which has had the name since `at`.
     pub(super) fn move_to(&mut self, at: Lsn, new: Arc<SharedView>) -> Result<(), SnapshotError> {
-        // The plan of a subscriber can rely on a column that has no NULL, so no column may begin to allow it.
-        let schema = &self.view.schema;
-        let has_same_columns = nullable(&new.schema) == nullable(schema) && schema.contains(&new.schema);
-        if !has_same_columns || self.at >= at {
+        if !continues_with_whole_rows([&self.view.schema, &new.schema], Need::TypeAndNotNull) || self.at >= at {
             return Err(self.view.replaced(at));
         }
 

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use daybook_command::{CreateDefinition, DefinitionChange, DefinitionRefusal, DropDefinition};
+use daybook_connector_statements::sink::{SinkDefinition, sink_of_view};
 use daybook_handle::DefinitionKind;
 use daybook_sql_catalog::{Binding, CatalogItem, Origin, SqlCatalog, UNCOMMITTED};
 use daybook_table::Relation;
@@ -28,6 +29,8 @@ use daybook_types::{Lsn, TimestampMs};
 
 use super::{Draft, DraftError};
 use crate::plan::planner::Planner;
+use crate::relation::sink_relations::{sink_of_outbox, sinks_of};
+use crate::types::continuity::{Need, continues_with_whole_rows};
 
 /// The purpose in the temporary name of a state that a statement builds.
 pub(crate) const REPLACEMENT: &str = "replacement";
@@ -81,6 +84,32 @@ impl Draft {
     /// new views of the draft are included, because it can read them.
     pub fn replacements(&self) -> Vec<Replacement> {
         self.replacements_for(REPLACEMENT)
+    }
+
+    /// What happens to the readers of the replaced `view` that cannot continue with the difference, for `daybook plan`.
+    pub fn interruptions(&self, view: &CatalogItem) -> Vec<&'static str> {
+        let earlier = self.base.by_id(view.id).and_then(|stored| {
+            self.views.planner(Arc::clone(&self.base)).shape_of(&stored.name, true).ok()
+        });
+        let Some((earlier, later)) = earlier.zip(self.planner().shape_of(&view.name, true).ok()) else {
+            return Vec::new();
+        };
+        let ends = |need: Need| !continues_with_whole_rows([&earlier.schema, &later.schema], need);
+
+        let mut interruptions = Vec::new();
+        let is_of_sink = sink_of_view(&view.name).is_some();
+        if !is_of_sink && ends(Need::TypeAndNotNull) {
+            interruptions.push("its subscriptions end");
+        }
+        let existed = |sink: &SinkDefinition| self.base.sinks().any(|earlier| earlier.id == sink.id);
+        let mut sinks = sinks_of(&view.name, &self.definitions);
+        if ends(Need::Type) && sinks.any(|(_, sink)| !sink.skips_load() && existed(sink)) {
+            interruptions.push(if is_of_sink { "it sends all rows" } else { "its sinks send all rows" });
+        }
+        if sink_of_outbox(&view.name, &self.definitions).is_some_and(|sink| sink.sink().is_ok_and(|sink| sink.paused)) {
+            interruptions.push("it is paused, and must have delivered its rows");
+        }
+        interruptions
     }
 
     /// The versions of tables that the views of the draft begin to read with `FOR SYSTEM_TIME AS OF`.

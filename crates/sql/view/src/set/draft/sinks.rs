@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::sql::sqlparser::ast::{Expr, SelectItem, Value};
 use daybook_connector_statements::sink::SinkDefinition;
 use daybook_handle::DefinitionKind;
@@ -23,6 +24,7 @@ use daybook_text::sqlstate;
 
 use super::{Draft, DraftError};
 use crate::relation::sink_relations::{outbox_of, state_of, stored_inputs};
+use crate::types::continuity::{Need, continues_with_whole_rows};
 
 impl Draft {
     /// Fails if the query of the sink can no longer be planned, or has lost a column of the key.
@@ -95,7 +97,8 @@ impl Draft {
         let key_of = |sink: &SinkDefinition, definitions: &Arc<SqlCatalog>| {
             let plan = self.views.with_draft(Arc::clone(definitions)).plan_sink(sink, sink.input.select()?).ok()?;
             let columns = plan.keys.columns().iter().map(|column| plan.keys.schema().field(*column));
-            Some(Vec::from_iter(columns.map(|field| (field.name().clone(), field.data_type().clone()))))
+            let columns = columns.map(|field| Field::new(field.name(), field.data_type().clone(), true));
+            Some(Schema::new(Vec::from_iter(columns)))
         };
 
         let states = |sink: &SinkDefinition, definitions: &SqlCatalog| {
@@ -109,7 +112,8 @@ impl Draft {
             else {
                 continue;
             };
-            if key_of(former, &self.base).zip(key_of(sink, &self.definitions)).is_some_and(|(old, new)| old != new) {
+            let keys = key_of(former, &self.base).zip(key_of(sink, &self.definitions));
+            if keys.is_some_and(|(old, new)| !continues_with_whole_rows([&old, &new], Need::Type)) {
                 let message = format!("the change would give sink \"{}\" another key", sink.name);
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_detail("it has load = 'false', so it cannot send all rows with their new keys")

@@ -112,6 +112,14 @@ impl GrowingView {
     }
 }
 
+impl ViewHandle {
+    /// For the view of a sink of events: how many rows up to `mark` have the cause, stream and type of each of `events`.
+    pub fn count_equal_events(&self, events: &RecordBatch, mark: Lsn) -> Result<Vec<usize>, SnapshotError> {
+        let counts = self.shared.with_outbox(mark, |outbox| outbox.count_equal_events(events, mark))?;
+        counts.map_err(|error| self.shared.unreadable(error))
+    }
+}
+
 fn digest_in(outbox: &Outbox, marks: Range<Lsn>) -> Option<RowsDigest> {
     (outbox.is_divided_at(marks.start) && outbox.is_divided_at(marks.end)).then(|| outbox.digest(marks))
 }

@@ -247,6 +247,14 @@ impl KeyedView {
         }
     }
 
+    /// Fails if the changes that this member has do not continue the rows of `lsn`.
+    pub fn check_changes_after(&self, lsn: Lsn) -> Result<(), SnapshotError> {
+        let shared = &self.view.shared;
+        shared.request(shared.shard.applied());
+        let guard = shared.published.read();
+        self.changes_after(self.readable(guard.as_ref(), lsn)?, lsn).map(drop)
+    }
+
     /// Whether the changes up to `lsn` are only sent together with later ones, so that the sink cannot commit that LSN.
     pub fn combines_steps_at(&self, lsn: Lsn) -> bool {
         lsn < self.whole_from

@@ -28,7 +28,7 @@ use super::keys::{RowKey, RowKeys, batch_of};
 use crate::types::error::SnapshotError;
 
 /// The reason of a view can quote values that the user of the sink may not read.
-const OF_VIEW: &str = "the row depends on a value that does not fit its column, or on a failing row; daybook.views and \
+const OF_VIEW: &str = "the row depends on a value that does not fit its column, or on a failing row; daybook.errors and \
                        daybook.table_errors have the reason";
 
 impl KeyedView {
