@@ -318,7 +318,6 @@ fn a_stage_of_a_statement_uses_only_earlier_stages() {
 #[test]
 fn a_folder_of_the_views_uses_only_earlier_folders() {
     let rows = "crates/sql/view/src/state/result.rs";
-    let found =
-        stages::check(&tree(&[(rows, "use crate::history::Change;\nuse crate::relation::shared::SharedView;\n")]));
-    expect(&found, &[(rows, 2, "relation::shared")]);
+    let found = stages::check(&tree(&[(rows, "use crate::history::Change;\nuse crate::relation::StoredRelation;\n")]));
+    expect(&found, &[(rows, 2, "relation::StoredRelation")]);
 }

@@ -25,7 +25,8 @@ use daybook_listen::route::{Client, Json, Page, Paging, Path, Permission, Proble
 use daybook_session::{ErasedRecords, RecordsToErase, SqlError};
 use daybook_types::{Offset, PartitionIndex};
 use daybook_upkeep::erasure::{EraseError, Plan, Request, SELECTORS_MAX, SearchResult};
-use daybook_view::{ErasureRequest, SelectedRecords, SqlCatalog, ViewStates};
+use daybook_view::erasure::{ErasureRequest, SelectedRecords};
+use daybook_view::{SqlCatalog, ViewStates};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -261,7 +262,7 @@ impl ErasureApi {
         }
 
         // A stored table keeps rows whose records retention has removed, so the search of the topic has missed them.
-        let daybook_view::StoredMatches {
+        let daybook_view::erasure::StoredMatches {
             records,
             used_selectors,
             used_fields,

@@ -72,7 +72,9 @@ impl RepeatedErasures {
 
         for rule in pending.filter(|_| !self.allows_rejected_rows).flat_map(|erasure| &erasure.rules) {
             let is_erased = |topic: &str| topic == rule.topic_name;
-            if let Some((table, column)) = daybook_view::required_columns(&definitions, is_erased, &rule.fields).pop() {
+            if let Some((table, column)) =
+                daybook_view::erasure::required_columns(&definitions, is_erased, &rule.fields).pop()
+            {
                 bail!(
                     "a later erasure sets column \"{column}\" of table \"{table}\" to NULL, which the restored table does \
                      not allow, so those records would be invalid; repeat with --allow-rejected-rows, and then define the table \

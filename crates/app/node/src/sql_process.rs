@@ -32,7 +32,8 @@ use daybook_sampler::{Sampler, SqlReaders};
 use daybook_session::SqlError;
 use daybook_settings::Settings;
 use daybook_types::Lsn;
-use daybook_view::{DumpPages, ErasurePlan, ErasureRequest, PlacedCopy, RetentionHolds, ViewStates};
+use daybook_view::erasure::{ErasurePlan, ErasureRequest};
+use daybook_view::{DumpPages, PlacedCopy, RetentionHolds, ViewStates};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -189,7 +190,7 @@ impl ViewStates for SqlProcess {
         &self,
         topic: String,
         keys: Vec<bytes::Bytes>,
-    ) -> Result<daybook_view::SelectedRecords, String> {
+    ) -> Result<daybook_view::erasure::SelectedRecords, String> {
         self.call(ToChild::search_keys(topic, keys)).await?
     }
 

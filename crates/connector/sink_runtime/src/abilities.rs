@@ -87,13 +87,10 @@ fn work_check(environment: &Arc<Environment>, item: &CatalogItem) -> Option<Work
 }
 
 /// The options of `sink` with this member's secrets, and its target, unless that is in this cluster.
-fn first_target(
-    environment: &Environment,
-    sink: &SinkDefinition,
-) -> Result<(SinkOptions, Option<FirstTarget>), Fault> {
+fn first_target(environment: &Environment, sink: &SinkDefinition) -> Result<(SinkOptions, Option<FirstTarget>), Fault> {
     let options = environment.options_of(sink)?;
     let plans = match sink.input.has_several_tables() {
-        true => environment.views.plan_sink_tables_or_omit(sink, &mut |_, _| true)?,
+        true => environment.views.sink_planner().plan_sink_tables_or_omit(sink, &mut |_, _| true)?,
         false => environment.plans(sink)?,
     };
 

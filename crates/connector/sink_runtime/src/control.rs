@@ -28,7 +28,7 @@ use daybook_handle::{DefinitionId, DefinitionKind, Definitions, ShardClient, Sto
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, NodeId, Offset, TimestampMs};
-use daybook_view::{Views, changelog_of};
+use daybook_view::{SinkPlanner, Views, changelog_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -164,7 +164,7 @@ impl Sinks {
     }
 
     fn has_input(&self, sink: &SinkDefinition) -> bool {
-        self.0.environment.views.views_of_sink(sink).iter().all(|view| !view.is_elsewhere())
+        self.0.environment.views.sink_planner().views_of_sink(sink).iter().all(|view| !view.is_elsewhere())
     }
 
     /// The lags of the placed sinks whose input this member has.
@@ -191,7 +191,7 @@ impl Sinks {
         let since = since.into_iter().chain(report.failed_at).min();
         let own_lag_ms = since.map_or(0, |time| u64::try_from(self.shard().now().0 - time.0).unwrap_or(0));
 
-        let views = self.0.environment.views.views_of_sink(sink);
+        let views = self.0.environment.views.sink_planner().views_of_sink(sink);
         views.iter().map(|view| view.status().lag_ms).fold(own_lag_ms, u64::max)
     }
 
@@ -205,7 +205,7 @@ impl Sinks {
     ) -> Option<Option<TimestampMs>> {
         let committed = progress.committed.as_ref()?;
         let Some(needed) = &stored.needed else {
-            let views = self.0.environment.views.views_of_sink(sink);
+            let views = self.0.environment.views.sink_planner().views_of_sink(sink);
             let times: Option<Vec<_>> = views.iter().map(|view| view.first_change_after(committed.lsn)).collect();
             return Some(times?.into_iter().flatten().min());
         };
@@ -270,7 +270,7 @@ impl Environment {
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
-        if others.any(|other| mode == SinkMode::Upsert || !Views::appends(other, &definitions))
+        if others.any(|other| mode == SinkMode::Upsert || !SinkPlanner::appends(other, &definitions))
             || definitions
                 .all()
                 .filter_map(|view| changelog_of(view))
@@ -338,7 +338,7 @@ impl SinkControl for Sinks {
 
     async fn verify(&self, name: &str, repairs: bool) -> Result<Verification, SqlError> {
         let sink = self.definition(name)?.sink()?.clone();
-        if Views::appends(&sink, &self.0.environment.views.definitions()) {
+        if SinkPlanner::appends(&sink, &self.0.environment.views.definitions()) {
             return Err(SqlError::unsupported(format!("sink \"{name}\" appends, and only upserts can be verified")));
         }
 

@@ -185,7 +185,7 @@ impl EventTarget {
         let bound_at = Some(binding.bound_at());
         let state = binding.origin.ok_or(Fault::Incomplete)?.state;
         Ok(Self {
-            has_one_cause: environment.views.rows_have_one_cause(sink)?,
+            has_one_cause: environment.views.sink_planner().rows_have_one_cause(sink)?,
             log,
             sink: sink.clone(),
             view,

@@ -110,7 +110,7 @@ impl Connectors for Environment {
     }
 
     fn leases(&self, keeper: &mut LeaseKeeper, connectors: &[&Definition]) -> Leases {
-        self.views.poll_leases(keeper, connectors)
+        self.views.locator().poll_leases(keeper, connectors)
     }
 
     fn unfenced_target(&self, stored: &Definition) -> Option<String> {
@@ -353,6 +353,7 @@ impl Runner {
         }
         environment
             .views
+            .sink_planner()
             .plan_sink_tables_or_omit(sink, &mut |name, error| stopped.stop(name, SinkState::Failed, &error.message))
     }
 
@@ -398,7 +399,9 @@ impl Runner {
             let SinkFeed::View(view) = &plan.feed else { continue };
 
             // A restored view can have rows that were already erased in the target.
-            while stored.restored_ends.is_some() && self.environment.views.awaits_erasure(&view.view.name()) {
+            while stored.restored_ends.is_some()
+                && daybook_view::erasure::awaits_erasure(&self.environment.views, &view.view.name())
+            {
                 self.report(SinkState::Waiting, AWAITS_ERASURE.to_owned(), false).await;
                 tokio::time::sleep(COPY_INTERVAL).await;
             }
@@ -519,7 +522,7 @@ impl Runner {
 
     /// If the relation that the sink reads has gained columns, rebuilds the sink's own view of it with these columns.
     async fn add_columns(&self) -> Result<(), Fault> {
-        match self.environment.views.add_sink_columns(&self.sink) {
+        match self.environment.views.sink_planner().add_sink_columns(&self.sink) {
             Ok(Some(change)) => self.log.shard.propose(change).await?.answer.map_err(TargetError::unavailable)?,
             Ok(None) => {}
             Err(DraftError::Invalid(error)) if error.sqlstate == sqlstate::IO_ERROR => {

@@ -45,7 +45,8 @@ use daybook_connector_api::sink::{
 use daybook_connector_statements::sink::{SinkOptions, SinkState};
 use daybook_handle::Definitions;
 use daybook_types::{Lsn, Offset, TopicId};
-use daybook_view::{FollowUps, RowKeys};
+use daybook_view::RowKeys;
+use daybook_view::erasure::FollowUps;
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
@@ -182,7 +183,13 @@ impl TargetWriter {
         let is_current = |name: &SinkTableName| {
             tables.iter().any(|table| table.name.as_ref() == Some(name) && !self.parking.has_rows_of(&table.id))
         };
-        environment.views.take_follow_ups(&log.name, *versions.get(&log.name)?, self.position.lsn, is_current)
+        daybook_view::erasure::take_follow_ups(
+            &environment.views,
+            &log.name,
+            *versions.get(&log.name)?,
+            self.position.lsn,
+            is_current,
+        )
     }
 
     /// Whether a caller waits for a later LSN than the sink has read.

@@ -20,20 +20,20 @@
 //! |---|---|---|
 //! | `set/` | Start and stop | `views.rs`, `views/lifecycle.rs` |
 //! | | What a changed definition does | `draft/` before it is in the log, `views/follow.rs` afterwards |
-//! | | Checking a new view | `views/check.rs`, `views/join_order.rs` |
-//! | | Which members keep a relation, and how it moves | `placement.rs`, `views/presence.rs`, `views/moves.rs` |
-//! | | Which member runs a sink or a watermark | `views/leases.rs` |
+//! | | Checking a new view | `check.rs` |
+//! | | Which members keep a relation, and how it moves | `placement/`, `views/presence.rs`, `views/moves.rs` |
+//! | | Which member runs a sink or a watermark | `placement/leases.rs` |
 //! | | How watermarks advance | `watermarks.rs` |
-//! | | What an erasure does to views, changelogs and sinks | `views/erasure/` |
+//! | | What an erasure does to views, changelogs and sinks | `erasure/` |
 //! | | Which records retention keeps | `input_retention.rs` |
 //! | | What a sink reads, and whether that is its own output | `sink_input/`, `cycles.rs` |
 //! | | Migrations of the data directory | `offline.rs` |
 //! | `maintain/` | One running relation | `runner.rs`, `run_context.rs`; its input, state and output in `live/` |
-//! | | How it advances, skips ahead or stalls | `live/pass.rs`, `live/pace.rs`, `live/advance.rs`, `disk_budget.rs` |
+//! | | How it advances, skips ahead or stalls | `live/pass.rs`, `live/pace.rs`, `live/advance.rs` |
 //! | | How it retracts the events of a deleted stream | `live/hidden_events.rs`, `live/input/events.rs` |
 //! | | How it reads another view or a stored table | `upstream/` |
 //! | | When its state is rebuilt, kept or copied | `rebuild.rs`, `other_members.rs` |
-//! | | What a migration does to a table, and to its views | `table/migration.rs`, `table/rewrite.rs`, `live/input/migrated.rs` |
+//! | | What a migration does to a table, and to its views | `table/migration.rs`, `table/rewrite.rs`, `earlier_run.rs` |
 //! | | What an erasure does to a table | `table/erasure.rs` finds the rows, and `live/erasure.rs` cleans the files |
 //! | `switch/` | How readers continue when a state is replaced | `job.rs`, `compare.rs`; started in `set/views/switches.rs` |
 //! | `read/` | Rows at an LSN | `handle.rs`, `snapshot.rs`, `pins.rs`, `index_range.rs`; parallel scans in `scan.rs` |
@@ -41,11 +41,11 @@
 //! | | Subscriptions | `subscription/` |
 //! | | Why a relation is slow, and what has failed | `cost.rs`, `delay.rs`, `recent_errors.rs` |
 //! | | A state in a backup, or for another member | `state_transfer.rs` |
-//! | `relation/` | What readers share with the runner | `shared.rs`, `links.rs` |
+//! | `relation/` | What readers share with the runner | `relation.rs`, `links.rs` |
 //! | | Whether a reader can continue, and which changes stay for it | `cursor.rs`, `holds.rs` |
-//! | | What queries read during a large step or a migration | `frozen.rs`, `frozen/` |
+//! | | What queries read during a large step | `states.rs` |
 //! | | Which writes wake a subscription | `router.rs` |
-//! | `state/` | The rows and their indexes | `published.rs`, `result.rs`, `index/` |
+//! | `state/` | The rows and their indexes | `state.rs`, `result.rs`, `index/` |
 //! | | Chunks in the column cache | `chunks/` |
 //! | | The unsent rows of a result that only grows | `sink_outbox.rs`, `sink_batch_marks.rs` |
 
@@ -72,7 +72,7 @@ pub use read::inputs::ViewInputs;
 pub use read::pins::Pins;
 pub use read::row_versions::RowVersions;
 pub use read::scan::{ColumnRows, ExplainError, ResumableRows, ScanParts, ScannedRows};
-pub use read::snapshot::Snapshot;
+pub use read::snapshot::SnapshotRows;
 pub use read::state_transfer::{DumpPages, import_dump};
 pub use read::subscription::selected_rows::SelectedRows;
 pub use read::subscription::{ChangeFilter, Subscription, SubscriptionEvent};
@@ -82,19 +82,24 @@ pub use relation::changelog::{
 };
 pub use relation::selection::RowSelection;
 pub use resources::log_chunks::LogChunks;
+pub use set::check::{Checked, Checker};
 pub use set::cycles::{refuse_cycle, refuse_new_cycles};
 pub use set::draft::{Draft, DraftError, Replacement, table_option_change};
-pub use set::input_retention::{Copies, HeldOffsets, RetentionHolds, StoredOffsets};
+pub use set::erasure;
+pub use set::input_retention::{
+    Copies, HeldOffsets, RetentionHolds, StoredOffsets, held_for_correction, stored_offsets,
+};
 pub use set::offline::{OfflinePlans, OfflineRelation, StateWriter};
+pub use set::placement::location::{Location, Locator};
 pub use set::placement::{Assignment, PlacedCopy, Placement, PlacementReason};
+pub use set::replay_table::replay_table;
+pub use set::scrub::scrub;
 pub use set::sink_input::{
     ChangedKeys, GrowingView, KeyRows, KeyedView, LaterKeys, NextBatch, RecordQuery, RecordRows, RowKey, RowKeys,
-    SinkFeed, SinkPlan,
+    SinkFeed, SinkPlan, SinkPlanner,
 };
 pub use set::view_states::ViewStates;
-pub use set::views::{
-    Checked, ErasurePlan, ErasureRequest, FollowUps, Location, SelectedRecords, StoredMatches, Views, required_columns,
-};
+pub use set::views::Views;
 pub use set::watermarks::SlowestPartition;
 pub use state::failing_rows::{FailingRecord, FailingRow};
 pub use state::index::{IndexKey, KeyPart, LOOKUP_ROWS_MAX, comparable_form, index_error};

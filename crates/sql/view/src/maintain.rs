@@ -1,8 +1,7 @@
 //! The job that keeps one relation up to date. It begins in `runner.rs`, and takes its steps in `live/`.
 
 mod chunks;
-mod disk_budget;
-mod earlier_run;
+pub(crate) mod earlier_run;
 mod index_builder;
 mod live;
 mod other_members;

@@ -7,6 +7,7 @@ pub(crate) mod held_bytes;
 pub(crate) mod index_range;
 pub(crate) mod inputs;
 mod needed_rows;
+pub(crate) mod outbox;
 pub(crate) mod pins;
 mod readable_lsn;
 mod recent_errors;

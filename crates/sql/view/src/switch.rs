@@ -35,10 +35,10 @@ use uuid::Uuid;
 use self::job::{Earlier, Job, Phase};
 pub(crate) use self::stored_state::StoredPosition;
 use crate::history::{InheritedStore, Lineage, Subject, SwitchId};
+use crate::relation::StoredRelation;
 use crate::relation::cursor::Reader;
 use crate::relation::holds::{FollowingReaders, sink_position};
 use crate::relation::links::{REPLACED_KEPT, Role};
-use crate::relation::shared::SharedView;
 use crate::store::checkpoint::open_tables;
 use crate::store::state_dir::remove_dir;
 use crate::types::options::ViewOptions;
@@ -55,7 +55,7 @@ pub(crate) struct Switches {
     options: ViewOptions,
     all: Mutex<BTreeMap<SwitchId, Entry>>,
     /// Each replaced view that still runs, with the view that has replaced it. Use it under the lock of `all`.
-    successors: Mutex<Vec<[Weak<SharedView>; 2]>>,
+    successors: Mutex<Vec<[Weak<StoredRelation>; 2]>>,
 }
 
 struct Entry {
@@ -76,7 +76,7 @@ pub(crate) struct Leaving<'a> {
 pub(crate) struct SinkReading<'a> {
     pub name: &'a str,
     pub sink: &'a SinkDefinition,
-    pub input: Arc<SharedView>,
+    pub input: Arc<StoredRelation>,
 }
 
 impl Switches {
@@ -118,7 +118,7 @@ impl Switches {
     }
 
     /// Continues the switches that a restart has interrupted. `running` has the relations by the names of their states.
-    pub fn resume(&self, running: &BTreeMap<String, Arc<SharedView>>) {
+    pub fn resume(&self, running: &BTreeMap<String, Arc<StoredRelation>>) {
         let subjects = self.subjects();
         for (id, entry) in self.all.lock().iter_mut().filter(|(_, entry)| entry.job.is_interrupted()) {
             let Some(subject) = subjects.get(id) else { continue };
@@ -149,16 +149,22 @@ impl Switches {
 
     /// Takes `leaving` from `old`, which continues to run for now, to `new` at the LSN `at`. `sink` is set if only that sink
     /// leaves. Call it before `old` learns that its readers have left.
-    pub fn begin_beside(&self, [old, new]: [&Arc<SharedView>; 2], at: Lsn, sink: Option<Uuid>, leaving: Leaving<'_>) {
+    pub fn begin_beside(
+        &self,
+        [old, new]: [&Arc<StoredRelation>; 2],
+        at: Lsn,
+        sink: Option<Uuid>,
+        leaving: Leaving<'_>,
+    ) {
         if old.is_elsewhere() || new.is_elsewhere() {
             return;
         }
 
-        let applied_erasure = || Some(old.published.read().as_ref()?.table.as_ref()?.identity.erased);
+        let applied_erasure = || Some(old.states.read().as_deref()?.table.as_ref()?.identity.erased);
         let report = old.status.details().report;
         let subject = Subject {
             sink,
-            earlier: Some(old.state.clone()),
+            earlier: Some(old.state_name.clone()),
             at,
             oldest: old.named_since(),
             earlier_result: (!old.is_table).then_some([report.fingerprint, report.missed.checksum]),
@@ -171,7 +177,7 @@ impl Switches {
 
     /// Like [`Self::begin_beside`], for the state `earlier` that was replaced while this process did not run. Its plan is
     /// unknown, so it can have the records of any topic.
-    pub fn begin_after_restart(&self, earlier: &str, new: &Arc<SharedView>, at: Lsn, leaving: Leaving<'_>) {
+    pub fn begin_after_restart(&self, earlier: &str, new: &Arc<StoredRelation>, at: Lsn, leaving: Leaving<'_>) {
         let topics = self.shard.catalog().topics().map(|topic| topic.id).collect();
         let subject = Subject { earlier: Some(earlier.to_owned()), at, topics, ..Subject::default() };
         self.begin(subject, leaving, Earlier::Closed(self.dir.with_file_name(earlier)), new);
@@ -181,7 +187,7 @@ impl Switches {
     /// return, the caller may change or remove that store.
     pub fn begin_in_place(
         &self,
-        relation: &Arc<SharedView>,
+        relation: &Arc<StoredRelation>,
         (tables, stored): (&Tables, StoredPosition),
         topics: BTreeSet<TopicId>,
         leaving: Leaving<'_>,
@@ -199,7 +205,7 @@ impl Switches {
         }
 
         let subject = Subject {
-            earlier: Some(relation.state.clone()),
+            earlier: Some(relation.state_name.clone()),
             at: last.next(),
             oldest: relation.named_since(),
             unchanged_until: last,
@@ -211,7 +217,7 @@ impl Switches {
     }
 
     /// Makes the switches that wait for the state of `old`, now or later, wait for that of `new`.
-    pub fn redirect(&self, old: &Arc<SharedView>, new: &Arc<SharedView>) {
+    pub fn redirect(&self, old: &Arc<StoredRelation>, new: &Arc<StoredRelation>) {
         let all = self.all.lock();
         all.values().for_each(|entry| entry.job.redirect(old, new));
 
@@ -221,10 +227,10 @@ impl Switches {
     }
 
     /// Whether a switch has yet to keep the state of `old`, or any state if that is `None`.
-    pub fn is_keeping(&self, old: Option<&SharedView>) -> bool {
+    pub fn is_keeping(&self, old: Option<&StoredRelation>) -> bool {
         let all = self.all.lock();
         let mut keeping = all.values().filter(|entry| entry.job.is_keeping()).filter_map(|entry| entry.job.subject());
-        keeping.any(|subject| old.is_none_or(|old| subject.earlier.as_ref() == Some(&old.state)))
+        keeping.any(|subject| old.is_none_or(|old| subject.earlier.as_ref() == Some(&old.state_name)))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -237,7 +243,7 @@ impl Switches {
         let mut positions = BTreeMap::new();
         for SinkReading { name, sink, input } in sinks {
             let reader = Reader::Sink { id: sink.id, passes_erasures: passes_erasures(sink) };
-            if self.lineage.path(&input.state, Some(sink.id), Lsn(0)).is_empty() {
+            if self.lineage.path(&input.state_name, Some(sink.id), Lsn(0)).is_empty() {
                 continue;
             }
             let Some(position) = *positions.entry(name).or_insert_with(|| sink_position(&self.shard, name)) else {
@@ -300,7 +306,7 @@ impl Switches {
     }
 
     /// Completes `subject`, and starts a switch unless no reader could use it.
-    fn begin(&self, mut subject: Subject, leaving: Leaving<'_>, earlier: Earlier, new: &Arc<SharedView>) {
+    fn begin(&self, mut subject: Subject, leaving: Leaving<'_>, earlier: Earlier, new: &Arc<StoredRelation>) {
         let erasures = self.shard.erasures();
         let is_erased = subject.has_erased_rows(&erasures);
         let readers = if is_erased { FollowingReaders::default() } else { leaving.others };
@@ -322,14 +328,14 @@ impl Switches {
         // An erasure must not look for switches between the two registrations.
         let mut all = self.all.lock();
         let new = self.last_successor(new);
-        subject.input.clone_from(&new.state);
+        subject.input.clone_from(&new.state_name);
         let job = self.job(self.lineage.add(subject, None), self.dir.join(Uuid::new_v4().to_string()), Phase::Keeping);
         let thread = job.start(earlier, new);
         all.insert(job.id, Entry { job, thread, readers });
     }
 
     /// `relation` itself, unless it was replaced. A replaced view can still discard its state.
-    fn last_successor(&self, relation: &Arc<SharedView>) -> Arc<SharedView> {
+    fn last_successor(&self, relation: &Arc<StoredRelation>) -> Arc<StoredRelation> {
         let successors = self.successors.lock();
         let mut last = Arc::clone(relation);
         while let Some(next) = successors.iter().find(|[old, _]| old.as_ptr() == Arc::as_ptr(&last))
@@ -344,7 +350,7 @@ impl Switches {
         Arc::new(Job::new(id, dir, Arc::clone(&self.lineage), self.options.clone(), phase))
     }
 
-    fn earlier_state(&self, state: &str, running: &BTreeMap<String, Arc<SharedView>>) -> Earlier {
+    fn earlier_state(&self, state: &str, running: &BTreeMap<String, Arc<StoredRelation>>) -> Earlier {
         running.get(state).cloned().map_or_else(|| Earlier::Closed(self.dir.with_file_name(state)), Earlier::Running)
     }
 

@@ -224,7 +224,7 @@ fn open_column_cache(settings: &Settings, shard: &ShardClient) -> anyhow::Result
 
 fn scrub_views(views: Views, settings: &Settings) {
     tokio::spawn(crate::member::repeat_scrub(settings.scrub.clone(), move |paced| {
-        views.scrub(&mut |bytes| {
+        daybook_view::scrub(&views, &mut |bytes| {
             metrics::counter!("daybook_scrub_view_bytes_total").increment(bytes);
             paced(bytes)
         });
@@ -249,8 +249,8 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
     let mut slowdown = 1;
     spawn_detached("view-reports", move || {
         loop {
-            let reports = views.reports();
-            let stored = views.stored_offsets();
+            let reports = views.locator().reports();
+            let stored = daybook_view::stored_offsets(&views);
             let is_unchanged = reports == sent && sent_offsets.as_ref() == Some(&stored);
             slowdown = if is_unchanged { REPORT_SLOWDOWN_MAX.min(slowdown + 1) } else { 1 };
             let pause = REPORT_INTERVAL.max(REPORT_INTERVAL_PER_RELATION * reports.len() as u32 * slowdown);

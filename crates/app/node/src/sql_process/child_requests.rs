@@ -22,7 +22,8 @@ use daybook_sampler::SqlReaders;
 use daybook_session::{Sql, SqlError};
 use daybook_sink_runtime::Sinks;
 use daybook_types::{Lsn, TopicId};
-use daybook_view::{ErasurePlan, ErasureRequest, PlacedCopy, ViewState, Views};
+use daybook_view::erasure::{ErasurePlan, ErasureRequest};
+use daybook_view::{PlacedCopy, ViewState, Views};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -52,7 +53,7 @@ daybook_net::ipc::requests! {
     StoreViews fn store_views(lsn: Lsn, topics: Option<Vec<TopicId>>) -> bool = child.store_views(lsn, topics)?;
     PlanErasure fn plan_erasure(request: ErasureRequest) -> Result<ErasurePlan, String> = child.plan_erasure(request)?;
     /// For an erasure: all records of the rows that have `keys`, also in other spellings and under earlier keys.
-    SearchKeys fn search_keys(topic: String, keys: Vec<bytes::Bytes>) -> Result<daybook_view::SelectedRecords, String> =
+    SearchKeys fn search_keys(topic: String, keys: Vec<bytes::Bytes>) -> Result<daybook_view::erasure::SelectedRecords, String> =
         child.search_keys(topic, keys)?;
 
     /// Sends the stored state of all tables and views, or of one, in pages. The first page is empty, and is sent once
@@ -110,7 +111,9 @@ impl ChildServices {
     fn plan_erasure(&self, request: ErasureRequest) -> io::Result<Result<ErasurePlan, String>> {
         // It can plan views, which needs the stack of the runtime's threads.
         let views = self.views.clone();
-        let plan = self.runtime.block_on(self.runtime.spawn_blocking(move || views.plan_erasure(&request)))?;
+        let plan = self
+            .runtime
+            .block_on(self.runtime.spawn_blocking(move || daybook_view::erasure::plan_erasure(&views, &request)))?;
         Ok(plan.map_err(|error| error.message))
     }
 
@@ -118,15 +121,17 @@ impl ChildServices {
         &self,
         topic: String,
         keys: Vec<bytes::Bytes>,
-    ) -> io::Result<Result<daybook_view::SelectedRecords, String>> {
+    ) -> io::Result<Result<daybook_view::erasure::SelectedRecords, String>> {
         let views = self.views.clone();
-        let found = self.runtime.block_on(self.runtime.spawn_blocking(move || views.search_keys(&topic, &keys)))?;
+        let found = self
+            .runtime
+            .block_on(self.runtime.spawn_blocking(move || daybook_view::erasure::search_keys(&views, &topic, &keys)))?;
         Ok(found.map_err(|error| error.message))
     }
 
     fn labeled_copies(&self) -> io::Result<Vec<PlacedCopy>> {
         let views = self.views.clone();
-        let mut copies = self.runtime.block_on(self.runtime.spawn_blocking(move || views.copies()))?;
+        let mut copies = self.runtime.block_on(self.runtime.spawn_blocking(move || views.locator().copies()))?;
         copies.retain(|copy| copy.label.is_some());
         Ok(copies)
     }

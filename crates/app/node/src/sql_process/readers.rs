@@ -110,7 +110,7 @@ fn of_sink(
 ) -> Option<Observation> {
     let definitions = views.definitions();
     let sink = definitions.get(&status.name)?.sink().ok()?;
-    let read = views.views_of_sink(sink);
+    let read = views.sink_planner().views_of_sink(sink);
     let inputs = read.iter().map(|read| FlowEnd::Reader(kind_of(read), read.name()));
     let holds = read.iter().filter_map(|read| read.held_by_sink(&sink.name));
     let hold = holds.max_by_key(|held| (held.is_lost, held.bytes)).map(hold_of);
@@ -130,7 +130,7 @@ fn of_sink(
     });
     // A sink of events whose query has failed needs the records after its last batch.
     let positions = positions.or_else(|| {
-        let held = views.held_for_correction(&sink.view_name()).filter(|held| !held.is_empty())?;
+        let held = daybook_view::held_for_correction(&views, &sink.view_name()).filter(|held| !held.is_empty())?;
         Some(ReaderProgress::Offsets(held.into_iter().map(|(id, next)| ReaderPosition::new(id, Some(next))).collect()))
     });
     // Upserts combine changes, so the number of rows that are still to be written is not known.

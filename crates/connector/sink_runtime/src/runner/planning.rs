@@ -53,13 +53,17 @@ impl Environment {
 
     /// One plan for each table of the sink.
     pub fn plans(&self, sink: &SinkDefinition) -> Result<Vec<SinkPlan>, SqlError> {
-        if sink.input.has_several_tables() { self.views.plan_sink_tables(sink) } else { Ok(vec![self.plan(sink)?]) }
+        if sink.input.has_several_tables() {
+            self.views.sink_planner().plan_sink_tables(sink)
+        } else {
+            Ok(vec![self.plan(sink)?])
+        }
     }
 
     /// Plans how a sink with one input reads its rows.
     pub fn plan(&self, sink: &SinkDefinition) -> Result<SinkPlan, SqlError> {
         let SinkInput::Topic(name) = &sink.input else {
-            return self.views.plan_sink(sink, sink.input.select().unwrap_or_default());
+            return self.views.sink_planner().plan_sink(sink, sink.input.select().unwrap_or_default());
         };
         if sink.requires_upserts() {
             return Err(SqlError::unsupported("the records of a topic can only be appended")
@@ -152,7 +156,7 @@ impl Environment {
             is_records: matches!(plan.feed, SinkFeed::Records(None)),
             is_multiset: plan.keys.is_multiset(),
             table: plan.table.clone(),
-            json_shapes: self.views.json_shapes(sink, plan),
+            json_shapes: self.views.sink_planner().json_shapes(sink, plan),
             options: options.clone(),
             files_directory: self.policy.directory.clone(),
             claimed_elsewhere: None,
@@ -229,7 +233,8 @@ impl Environment {
     /// outlive an erasure. An erasure rebuilds the sink's input, which gives the directory another name. Every member
     /// then removes the old directory as unused.
     pub fn scratch_of(&self, sink: &SinkDefinition) -> PathBuf {
-        let suffix = self.views.sink_rebuilt_at(sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
+        let suffix =
+            daybook_view::erasure::sink_rebuilt_at(&self.views, sink).map(|lsn| format!("-{lsn}")).unwrap_or_default();
         self.scratch.join(format!("{}{suffix}", sink.id))
     }
 

@@ -329,7 +329,8 @@ async fn a_view_that_copies_a_more_complete_state_corrects_its_topic() {
     node.sql("INSERT INTO e VALUES (1, ''), (2, ''), (3, '')").await;
     create_view(&mut node, "CREATE MATERIALIZED VIEW m WITH (topic = 'out') AS SELECT count(*) AS n FROM e").await;
     let other: Arc<dyn OtherMembers> = Arc::new(Dumped(node.views.dump(None).await.unwrap().collect()));
-    let report = MemberReport { views: node.views.reports().into_iter().collect(), ..MemberReport::default() };
+    let report =
+        MemberReport { views: node.views.locator().reports().into_iter().collect(), ..MemberReport::default() };
 
     // The view is built again from incomplete input, while the member with the complete state is down.
     shard.set_member_reports([(OTHER, report.clone())].into());

@@ -3,7 +3,8 @@
 use daybook_command::{AlterTopicConfigs, Erase, TrimPartition};
 use daybook_handle::{Erasure, ErasureRule, LocationState, Selector};
 use daybook_types::{Lsn, Offset, PartitionIndex};
-use daybook_view::{ErasurePlan, ErasureRequest, ViewState};
+use daybook_view::ViewState;
+use daybook_view::erasure::{ErasurePlan, ErasureRequest};
 
 use super::harness::{Node, until};
 use super::topics::records;
@@ -14,7 +15,8 @@ const SECRET: &str = "Ada-1815";
 pub fn plan(node: &Node, topic: &str, rebuild: &[&str], keep: &[&str]) -> ErasurePlan {
     let [rebuild, keep] = [rebuild, keep].map(|names| Vec::from_iter(names.iter().map(ToString::to_string)));
     let topics = vec![node.partition(topic).topic];
-    node.views.plan_erasure(&ErasureRequest { topics, rebuild, keep, ..Default::default() }).unwrap()
+    daybook_view::erasure::plan_erasure(&node.views, &ErasureRequest { topics, rebuild, keep, ..Default::default() })
+        .unwrap()
 }
 
 pub async fn erase(node: &Node, topic: &str, offset: i64, choices: Erasure) -> Lsn {
@@ -194,7 +196,10 @@ async fn a_field_that_a_table_requires_cannot_become_null() {
     let refusals = |path: &str| {
         let topics = vec![node.partition("e").topic];
         let fields = vec![path.split('.').map(str::to_owned).collect()];
-        node.views.plan_erasure(&ErasureRequest { topics, fields, ..Default::default() }).unwrap().refusals.len()
+        daybook_view::erasure::plan_erasure(&node.views, &ErasureRequest { topics, fields, ..Default::default() })
+            .unwrap()
+            .refusals
+            .len()
     };
     assert_eq!(["homes", "Homes.city", "homes.1.city", "after.id"].map(refusals), [1; 4]);
     assert_eq!(["note", "homes.0.city", "homes.street", "homes.city.name", "after.note"].map(refusals), [0; 5]);
@@ -292,10 +297,10 @@ async fn a_part_of_a_key_cannot_be_erased_below_a_table_with_keys() {
     let topic = node.partition("e").topic;
     let parts_of_keys = vec![(topic, PartitionIndex(0), Offset(4))];
     let request = ErasureRequest { topics: vec![topic], parts_of_keys, ..Default::default() };
-    assert!(node.views.plan_erasure(&request).unwrap().refusals.is_empty());
+    assert!(daybook_view::erasure::plan_erasure(&node.views, &request).unwrap().refusals.is_empty());
 
     node.sql("CREATE TABLE latest (v text) FROM TOPIC e ENVELOPE UPSERT").await;
-    let refusals = node.views.plan_erasure(&request).unwrap().refusals;
+    let refusals = daybook_view::erasure::plan_erasure(&node.views, &request).unwrap().refusals;
     assert!(matches!(&refusals[..], [only] if only.contains("0:4") && only.contains("latest")), "{refusals:?}");
 }
 
@@ -311,7 +316,7 @@ async fn a_removed_row_is_erased_only_together_with_its_removal() {
         let erasure = Erasure { rules: vec![ErasureRule::new(topic, "e", &selectors)], ..Erasure::default() };
         let request =
             ErasureRequest { topics: vec![topic], erasure: Some(erasure.encode().to_vec()), ..Default::default() };
-        node.views.plan_erasure(&request).unwrap().refusals
+        daybook_view::erasure::plan_erasure(&node.views, &request).unwrap().refusals
     };
     assert!(matches!(&refusals(&[0])[..], [only] if only.ends_with("--offset 0:2")));
     assert!(matches!(&refusals(&[2])[..], [only] if only.ends_with("--offset 0:0")));

@@ -131,7 +131,7 @@ impl EngineContext {
         });
 
         let tables = Arc::clone(&shared.temporary_tables);
-        shared.views.erase_in_sessions(move |erasures| tables.discard_erased(erasures));
+        daybook_view::erasure::erase_in_sessions(&shared.views, move |erasures| tables.discard_erased(erasures));
         shared
     }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use daybook_query::SqlError;
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TopicId};
-use daybook_view::SelectedRecords;
+use daybook_view::erasure::SelectedRecords;
 use serde::{Deserialize, Serialize};
 
 /// Checks and begins erasures.

@@ -212,7 +212,7 @@ pub(crate) async fn create_view(session: &mut SessionState, view: &CreateView) -
     // policies are only recorded (`inspecting`).
     let names = Arc::new(session.names().inspecting());
     let (checked, uses) = if view.materialized {
-        let checked = session.shared.views.check_with(view, Arc::clone(&names.definitions));
+        let checked = session.shared.views.checker().check_with(view, Arc::clone(&names.definitions));
         let checked = checked.map_err(|error| moved(suggest_schedule(session, view, error)))?;
         // The plan of a materialized view omits the checks of operand types, so that a new check cannot stop an
         // existing view. A new view is therefore also planned as a query.

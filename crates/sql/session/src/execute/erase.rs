@@ -61,7 +61,7 @@ pub(crate) async fn execute_erase(
     })?;
     let views = session.shared.views.clone();
     let searched = Arc::clone(&topic);
-    let found = in_background(move || views.search_rows(&item, &searched, &condition)).await;
+    let found = in_background(move || daybook_view::erasure::search_rows(&views, &item, &searched, &condition)).await;
 
     let remarks = found.as_ref().map(|found| remarks(session, &topic, found)).unwrap_or_default();
     // It continues if the client cancels the statement, so that each erasure has its audit record.

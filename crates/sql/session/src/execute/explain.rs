@@ -40,8 +40,11 @@ pub(crate) async fn explain(
         Kind::CreateView(view)
             if view.materialized && !view.options.contains_key(daybook_sql_catalog::REFRESH_OPTION) =>
         {
-            let checked =
-                session.shared.views.check_with(&in_time_zone(&session.settings, view)?, session.definitions());
+            let checked = session
+                .shared
+                .views
+                .checker()
+                .check_with(&in_time_zone(&session.settings, view)?, session.definitions());
             let moved = |error: SqlError| error.moved_by(view.select_offset.unwrap_or_default());
             let checked =
                 checked.map_err(|error| moved(super::scheduled_view::suggest_schedule(session, view, error)))?;

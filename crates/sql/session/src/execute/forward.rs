@@ -104,7 +104,8 @@ pub(crate) fn remote_inputs(
         return if planned.reads_elsewhere() { Err(declined()) } else { Ok(None) };
     }
     // These inputs are on other members, or are moving and should already or still be read there.
-    let absent = Vec::from_iter(planned.stored_inputs().filter(|input| !session.shared.views.is_here(input)).cloned());
+    let absent =
+        Vec::from_iter(planned.stored_inputs().filter(|input| !session.shared.views.locator().is_here(input)).cloned());
     if absent.is_empty() && !planned.reads_elsewhere() {
         return Ok(None);
     }

@@ -20,7 +20,7 @@ use crate::plan::inputs::Uses;
 /// Whether a plan is out of date because of a move, which need not change any definition.
 pub(super) fn has_moved_input(shared: &EngineContext, uses: &Uses) -> bool {
     let mut inputs = uses.views.iter().map(|(_, view)| view).chain(uses.tables.iter().map(|table| &table.rows));
-    inputs.any(|input| shared.views.has_moved(input))
+    inputs.any(|input| shared.views.locator().has_moved(input))
 }
 
 /// Fails if this member does not keep the rows of `table`. It would otherwise read the whole topic in their place.
@@ -30,7 +30,7 @@ pub(super) fn refuse_absent_table(shared: &EngineContext, table: &CatalogItem, a
         return Ok(());
     }
 
-    let members = listed(&views.location(table).wanted);
+    let members = listed(&views.locator().location(table).wanted);
     let message = format!("cannot {action} table \"{}\" here, because its rows are on {members}", table.name);
     Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
         "connect to a member that has them (`daybook cluster status` lists the addresses), or keep them on \
@@ -73,8 +73,8 @@ pub(super) fn explain_placement(privileges: &Privileges, at: &ReadAt, before: &S
             at.notices.push(SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message));
         }
 
-        let wanted = privileges.shared.views.location(item).wanted;
-        if is_changed(item) && !privileges.shared.views.is_any_in_sync(&wanted) {
+        let wanted = privileges.shared.views.locator().location(item).wanted;
+        if is_changed(item) && !privileges.shared.views.locator().is_any_in_sync(&wanted) {
             let message = format!(
                 "{} \"{}\" waits for {}, because no member with its label is in sync",
                 item.kind,

@@ -381,7 +381,7 @@ async fn wait_for_sink(
         let error = SqlError::new(sqlstate::QUERY_CANCELED, message)
             .with_detail(format!("its state is {}{}", status.state.name(), cause.unwrap_or_default()))
             .with_hint("daybook.sinks shows its position and its lag");
-        name_slow_input(error, &session.names(), &session.shared.views.views_of_sink(&sink), timeout)
+        name_slow_input(error, &session.names(), &session.shared.views.sink_planner().views_of_sink(&sink), timeout)
     })??;
     Ok(status)
 }

@@ -47,7 +47,9 @@ impl Completeness<'_> {
     pub fn awaited_at(self, lsn: Lsn, is_past: bool) -> Result<Option<Awaited>, SqlError> {
         let Self { planned, privileges, settings } = self;
         let shared = &privileges.shared;
-        if let Some((name, _)) = planned.uses.views.iter().find(|(_, view)| shared.views.has_erased_rows(view)) {
+        if let Some((name, _)) =
+            planned.uses.views.iter().find(|(_, view)| daybook_view::erasure::has_erased_rows(&shared.views, view))
+        {
             return Ok(Some(Awaited::Erasure(name.clone())));
         }
         if planned.captured.is_empty() || settings.allows_incomplete() {

@@ -23,7 +23,7 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, RefreshStatus};
 use daybook_text::{sqlstate, written_name};
 use daybook_types::Lsn;
-use daybook_view::FollowUps;
+use daybook_view::erasure::FollowUps;
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 
@@ -98,7 +98,13 @@ impl Sql {
 
             let shard = &self.shared.shard;
             // These are the erasures in the input of the view whose data its own topic can still have.
-            let follow_ups = self.shared.views.take_follow_ups(&view.name, view.altered, shard.applied(), |_| true);
+            let follow_ups = daybook_view::erasure::take_follow_ups(
+                &self.shared.views,
+                &view.name,
+                view.altered,
+                shard.applied(),
+                |_| true,
+            );
             if follow_ups.is_some() || is_time && self.is_due(&view, schedule) {
                 schedule.statement = Arc::default();
                 let refresh = self.clone().refresh(view, follow_ups, Arc::clone(&schedule.statement));

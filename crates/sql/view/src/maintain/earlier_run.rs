@@ -10,40 +10,50 @@
 //! and lets queries read it until the build has finished. If the copy is too large to convert, or can have erased data,
 //! queries wait instead.
 
+mod migrated_table;
+
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 
 use crate::history::Window;
 use crate::maintain::run_context::RunContext;
-use crate::relation::shared::SharedView;
-use crate::state::published::Published;
+use crate::read::snapshot::SnapshotRows;
+use crate::relation::StoredRelation;
+use crate::state::State;
 use crate::types::columns::{batch_of, converted};
 
 /// Rows are converted in memory. The queries of a larger result with new types wait for the new state.
 const CONVERTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-impl SharedView {
-    /// Offers the result to the run that continues with the state of this one. Call it before this one is closed.
-    pub(crate) fn pass_result_to(&self, next: &Self) {
-        if self.is_stopped() {
-            return;
-        }
-        if self.is_table {
-            return self.pass_rows_to(next);
-        }
+/// Gives the run `next`, which continues with the same state, the subscriptions, the readable result and the errors. Call
+/// it before `old_run` is closed.
+pub(crate) fn pass_to_next_run(old_run: &StoredRelation, next: &Arc<StoredRelation>) {
+    old_run.holders.pass_subscribers_to(next);
+    pass_result_to(old_run, next);
+    next.status.inherit_errors(&old_run.status);
+}
 
-        // The result must be that of one LSN (`is_exact`), and must not be the undelivered rows of a sink (`outbox`).
-        // It must have no failing rows either, because the next run does not know which reads would have to fail.
-        let is_complete = |published: &Published| {
-            published.is_exact && published.outbox.is_none() && self.failure_at(published.lsn).is_none()
-        };
-        let frozen = self
-            .current_state()
-            .filter(|published| is_complete(published))
-            .and_then(|published| published.frozen().ok());
-        next.registration.set_earlier_result(frozen);
+/// Offers the result to the run that continues with the state of this one. Call it before this one is closed.
+pub(super) fn pass_result_to(old_run: &StoredRelation, next: &StoredRelation) {
+    if old_run.is_stopped() {
+        return;
     }
+    if old_run.is_table {
+        return migrated_table::pass_rows_to(old_run, next);
+    }
+
+    // The result must be that of one LSN (`is_exact`), and must not be the undelivered rows of a sink (`outbox`).
+    // It must have no failing rows either, because the next run does not know which reads would have to fail.
+    let is_complete = |published: &State| {
+        published.is_exact && published.outbox.is_none() && old_run.failure_at(published.lsn).is_none()
+    };
+    let frozen = old_run
+        .states
+        .current()
+        .filter(|published| is_complete(published))
+        .and_then(|published| published.frozen().ok());
+    next.registration.set_earlier_result(frozen);
 }
 
 impl RunContext {
@@ -61,12 +71,12 @@ impl RunContext {
             // Frozen states otherwise serve reads while a large change is applied, so the build is registered as such a
             // change.
             let goal = frozen.lsn.next();
-            self.shared.frozen.begin_step(frozen, topics, goal);
+            self.shared.states.begin_step(frozen, topics, goal);
         }
     }
 
     /// `None` if the result is too large, or if a value does not fit its new type exactly.
-    fn with_present_types(&self, mut frozen: Published) -> Option<Published> {
+    fn with_present_types(&self, mut frozen: State) -> Option<State> {
         let shared = &self.shared;
         let old = Arc::clone(&frozen.codec);
         if *old.schema() == shared.schema && old.key_columns() == shared.key.as_deref() {
@@ -80,7 +90,7 @@ impl RunContext {
 
         let new = self.compiled.codec(&shared.schema, shared.key.clone()).ok()?;
         // Each row is removed in its old encoding, and added in the new one.
-        for rows in shared.snapshot_of(&frozen, frozen.lsn).ok()? {
+        for rows in SnapshotRows::of_state(shared, &frozen, frozen.lsn, Default::default()) {
             let rows = rows.ok()?;
             frozen.result.apply(&old.encode(&rows).ok()?, &vec![-1; rows.num_rows()]).ok()?;
             frozen.result.apply(&new.encode(&self.converted_rows(&rows)?).ok()?, &vec![1; rows.num_rows()]).ok()?;

@@ -9,17 +9,19 @@
 
 use std::sync::Arc;
 
-use crate::read::snapshot::Snapshot;
-use crate::relation::shared::SharedView;
+use daybook_types::Lsn;
+
+use crate::read::snapshot::{Snapshot, SnapshotRows};
+use crate::relation::StoredRelation;
+use crate::state::State;
 use crate::state::index::IndexKey;
-use crate::state::published::Published;
 use crate::types::run_error::{RunError, cannot_encode, state_failed};
 
 /// Creates and drops the indexes of one relation, a part at a time.
 #[derive(Default)]
 pub(crate) struct IndexBuilder {
     /// The prefix and the key of the index that is being filled, and the rows that it may still lack.
-    index_build: Option<(Vec<u8>, Arc<IndexKey>, Snapshot)>,
+    index_build: Option<(Vec<u8>, Arc<IndexKey>, SnapshotRows)>,
     has_completed: bool,
 }
 
@@ -34,14 +36,14 @@ impl IndexBuilder {
     }
 
     /// Does a part of the work to create and drop indexes. Returns false if there is none.
-    pub fn maintain(&mut self, shared: &Arc<SharedView>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
+    pub fn maintain(&mut self, shared: &Arc<StoredRelation>, wanted: &[Arc<IndexKey>]) -> Result<bool, RunError> {
         let is_wanted = |key: &IndexKey| wanted.iter().any(|other| other.signature == key.signature);
         self.index_build.take_if(|(_, key, _)| !is_wanted(key));
         let next = self.index_build.as_mut().map(|(prefix, _, rows)| (prefix.clone(), rows.next()));
 
-        let mut guard = shared.published.write();
-        let Published { indexes, result, codec, tables, .. } =
-            guard.as_mut().expect("the view is open while it is followed");
+        let mut guard = shared.states.write();
+        let State { indexes, result, codec, tables, .. } =
+            guard.as_deref_mut().expect("the view is open while it is followed");
         match next {
             Some((prefix, Some(batch))) => {
                 let batch = batch.map_err(|error| RunError::Blocked(error.to_string()))?;
@@ -70,7 +72,10 @@ impl IndexBuilder {
         let prefix = indexes.add(key);
         drop(guard);
 
-        self.index_build = shared.snapshot(None).ok().map(|rows| (prefix, Arc::clone(key), rows));
+        self.index_build = Snapshot::latest(shared, Lsn(0))
+            .and_then(|latest| latest.rows())
+            .ok()
+            .map(|rows| (prefix, Arc::clone(key), rows));
         Ok(self.index_build.is_some())
     }
 }

@@ -36,9 +36,9 @@ use self::input::LiveInput;
 use self::output::LiveOutput;
 use self::pace::Pace;
 use self::state::LiveState;
-use crate::maintain::disk_budget::DiskBudget;
 use crate::maintain::run_context::RunContext;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
+use crate::resources::disk_budget::DiskBudget;
 use crate::resources::wake_ups::{TICK, Ticks};
 use crate::types::phase::Phase;
 use crate::types::run_error::RunError;
@@ -105,7 +105,7 @@ impl Live<'_> {
     }
 
     /// The relations that this one waits for.
-    pub fn upstreams(&self) -> Vec<Arc<SharedView>> {
+    pub fn upstreams(&self) -> Vec<Arc<StoredRelation>> {
         self.input.upstream_relations()
     }
 

@@ -32,7 +32,7 @@ const CREATE_TABLE_AGAIN: &str = "To use the remaining records, drop the table a
 impl RunContext {
     /// Discards the state, replaces it by that of another member, or stalls. `cause` says why it cannot be used.
     pub fn rebuild_without_loss(&self, cause: &str) -> Result<(), RunError> {
-        *self.shared.published.write() = None;
+        self.shared.states.withdraw();
         self.shared.set_state(ViewState::Opening);
 
         // `incomplete` names a topic that has lost records which the state can contain. If there is none, `complete_at`
@@ -63,7 +63,7 @@ impl RunContext {
     /// Removes the stored state, so that the view is built from the log.
     pub fn discard_state(&self, reason: &str) -> Result<(), RunError> {
         tracing::warn!(view = %self.shared.name(), %reason, "building the view again");
-        *self.shared.published.write() = None;
+        self.shared.states.withdraw();
         self.begin_switch(None)?;
         self.remove_stored_state()
     }
@@ -103,7 +103,7 @@ impl RunContext {
 
     /// Removes the stored state without a switch.
     pub fn remove_stored_state(&self) -> Result<(), RunError> {
-        *self.shared.published.write() = None;
+        self.shared.states.withdraw();
 
         let is_first_build = self.is_first_build();
         if let Err(error) = std::fs::remove_dir_all(set_aside(&self.dir))

@@ -18,8 +18,9 @@ use daybook_types::{Lsn, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
 use crate::plan::compiled::Compiled;
-use crate::relation::shared::{SharedView, Stop};
+use crate::relation::{Stop, StoredRelation};
 use crate::resources::blocking_wait::park_on;
+use crate::resources::disk_budget::Disk;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryShare;
 use crate::resources::wake_ups::WakeUps;
@@ -33,7 +34,7 @@ use crate::types::status::ViewState;
 
 /// The context in which a view runs.
 pub(crate) struct RunContext {
-    pub shared: Arc<SharedView>,
+    pub shared: Arc<StoredRelation>,
     pub compiled: Compiled,
     pub definition: ViewDefinition,
     /// Whether it belongs to a subscription, and so is not in the catalog.
@@ -63,7 +64,7 @@ pub(crate) struct RunContext {
 impl RunContext {
     /// Withdraws the published rows, reports `state` and pauses. Returns true if a stop was requested.
     pub fn withdraw_and_pause(&self, state: ViewState, pause: Duration) -> bool {
-        *self.shared.published.write() = None;
+        self.shared.states.withdraw();
         self.shared.set_state(state);
         let mut stop = self.shared.requests.subscribe();
         let until = Instant::now() + pause;
@@ -93,6 +94,10 @@ impl RunContext {
     /// Counts the processor time of this thread as `work`, until the result is dropped.
     pub fn measure(&self, work: Work) -> MeasuredWork {
         self.shared.status.meter.enter(work)
+    }
+
+    pub fn disk(&self) -> Disk<'_> {
+        Disk { dir: &self.dir, options: &self.options }
     }
 
     pub fn now(&self) -> TimestampMs {

@@ -36,9 +36,11 @@ use daybook_query::SqlError;
 use futures::FutureExt;
 use futures::future::{select, select_all};
 
+use crate::maintain::earlier_run::pass_result_to;
 use crate::maintain::live::Live;
 use crate::maintain::run_context::RunContext;
-use crate::relation::shared::{SharedView, Stop};
+use crate::relation::changelog::create_changelog_topic;
+use crate::relation::{Stop, StoredRelation};
 use crate::resources::wake_ups::{TICK, Ticks};
 use crate::store::state_dir::has_checkpoint;
 use crate::types::run_error::{RunError, broken_invariant};
@@ -67,8 +69,8 @@ impl Runner {
         let ended = AssertUnwindSafe(self.work()).catch_unwind().await;
         let name = self.context.shared.name();
         // Handles may outlive the runner. Drop the result, which would keep the tables open.
-        *self.context.shared.published.write() = None;
-        self.context.shared.frozen.clear();
+        self.context.shared.states.withdraw();
+        self.context.shared.states.clear_frozen();
         self.context.shared.registration.set_earlier_result(None);
 
         // The *hold* makes the inputs keep the changes that this view has not stored. A stalled view keeps it, because
@@ -119,7 +121,7 @@ impl Runner {
         loop {
             let followed = self.follow().await;
             if !matches!(followed, Err(RunError::Reopen(_))) {
-                self.context.shared.end_reopening();
+                self.end_reopening();
             }
 
             let ended = match followed {
@@ -190,7 +192,7 @@ impl Runner {
             return Err(RunError::Stalled(format!("{reason}; subscribe again")));
         }
 
-        self.context.shared.pass_result_to(&self.context.shared);
+        pass_result_to(&self.context.shared, &self.context.shared);
         self.context.keep_earlier_result();
         self.context.shared.set_state(ViewState::Opening);
         self.context.discard_state(reason)
@@ -228,7 +230,7 @@ impl Runner {
             .context
             .withdraw_and_pause(ViewState::Stalled { reason: reason.to_owned() }, self.context.options.retry_pause)
         {
-            if self.context.make_disk_room(awaited_bytes) {
+            if self.context.disk().make_room(awaited_bytes) {
                 self.context.shared.set_state(ViewState::Opening);
                 return Ok(());
             }
@@ -240,10 +242,10 @@ impl Runner {
     async fn follow(&self) -> Result<(), RunError> {
         self.wait_for_topic().await?;
         if let Some(topic) = &self.context.definition.topic {
-            self.context.shared.create_changelog_topic(topic).await;
+            create_changelog_topic(&self.context.shared, topic).await;
         }
         let mut live = Live::open(&self.context)?;
-        self.context.shared.end_reopening();
+        self.end_reopening();
         self.context.shared.registration.set_earlier_result(None);
         let interest = &self.context.shared.interest;
         loop {
@@ -282,8 +284,8 @@ impl Runner {
         }
 
         if self.context.shared.requests.wants_rebuild() {
-            *self.context.shared.published.write() = None;
-            self.context.shared.frozen.clear();
+            self.context.shared.states.withdraw();
+            self.context.shared.states.clear_frozen();
             self.context.shared.requests.set_wants_rebuild(false);
             return Err(RunError::Rebuild("the stored rows differ from the topic".to_owned()));
         }
@@ -292,7 +294,7 @@ impl Runner {
     }
 
     /// Registers the topics and the timer that must wake the relation for its next turn.
-    fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<SharedView>]) {
+    fn watch_inputs(&self, live: &mut Live<'_>, upstreams: &[Arc<StoredRelation>]) {
         let inherited = upstreams.iter().flat_map(|view| view.interest.topics.lock().clone());
         let topics = live.topics().into_iter().chain(inherited);
         self.context.wake_ups.watch(&self.context.shared.interest, topics.collect());
@@ -316,6 +318,13 @@ impl Runner {
                 return Err(RunError::Rewrite);
             }
             select(pin!(stop.changed()), pin!(woken.changed())).await;
+        }
+    }
+
+    /// Call it when a table is open, or when it cannot continue with its stored rows.
+    fn end_reopening(&self) {
+        if self.context.shared.is_table {
+            self.context.shared.states.clear_frozen();
         }
     }
 }

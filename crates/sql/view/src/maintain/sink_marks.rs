@@ -14,7 +14,7 @@ use daybook_handle::{Cut, ShardClient};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::relation::sink_relations::outbox_of;
 use crate::state::sink_batch_marks::{MarkedInput, SinkMarks};
 
@@ -29,7 +29,7 @@ pub(crate) struct Marks {
 impl Marks {
     /// Reads the marks up to the last applied entry. Returns false if the catalog (`definitions`) is changing, which
     /// can rename a sink. The view must then wait until it has been connected to the new definitions.
-    pub fn refresh(&mut self, view: &SharedView) -> bool {
+    pub fn refresh(&mut self, view: &StoredRelation) -> bool {
         // The rows of a table with keys are never appended.
         if view.is_table {
             return true;
@@ -96,7 +96,7 @@ impl Marks {
 
 /// The appending sinks that depend on `view`. A view that is being built to replace another has the sinks of that other
 /// one, whose name is its `future_name`.
-fn appending_sinks(view: &SharedView, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
+fn appending_sinks(view: &StoredRelation, definitions: &SqlCatalog) -> Vec<Arc<CatalogItem>> {
     if definitions.sinks().all(|sink| outbox_of(sink, definitions).is_none()) {
         return Vec::new();
     }

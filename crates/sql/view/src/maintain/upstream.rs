@@ -20,7 +20,7 @@
 //! 3. The view has consumed nothing yet. The input is a snapshot.
 //! 4. Otherwise the step fails with `RunError::Reload`, and the view is built again from the stored rows.
 //!
-//! An upstream is read through its `SharedView`. Its lock `published` has the `Published` state, or `None` while the
+//! An upstream is read through its `StoredRelation`. Its lock `published` has the `State` state, or `None` while the
 //! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
 //! `Piece` is one change, or a part of a large one. A `Span` names the relation that is the input of a step, and a
 //! `Feed` is that input. A `Projection` finds the columns that the plan reads in the upstream. An upstream *holds* its
@@ -48,9 +48,9 @@ use self::projection::Projection;
 use crate::history::{Piece, new_history};
 use crate::maintain::run_context::RunContext;
 use crate::plan::view_input::ViewInput;
+use crate::relation::StoredRelation;
 use crate::relation::cursor::{Changes, Cursor, Obstacle, Reader};
-use crate::relation::shared::SharedView;
-use crate::state::published::Published;
+use crate::state::State;
 use crate::store::difference::encoded;
 use crate::store::row_codec::RowCodec;
 use crate::types::columns::with_columns;
@@ -203,7 +203,7 @@ impl Upstreams {
 impl Upstream {
     /// The changes of `view` after `from` and up to `to` that are not consumed yet. `None` if they do not continue the
     /// consumed rows, or include a switch, which is passed in one step.
-    fn changes(&self, view: &SharedView, published: &Published, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
+    fn changes(&self, view: &StoredRelation, published: &State, from: Lsn, to: Lsn) -> Option<Vec<Piece>> {
         let projection = self.projection(view, published).ok().filter(|_| published.is_readable(&view.shard))?;
         let Changes { pieces, switched_at, .. } = self.unread(view, published, &projection, [from, to])?.ok()?;
         switched_at.is_none().then_some(pieces)
@@ -212,8 +212,8 @@ impl Upstream {
     /// Like [`Self::changes`], and also returns the end of their last switch. `None` if the view follows no history.
     fn unread(
         &self,
-        view: &SharedView,
-        published: &Published,
+        view: &StoredRelation,
+        published: &State,
         projection: &Projection,
         [from, to]: [Lsn; 2],
     ) -> Option<Result<Changes<Vec<Piece>>, Obstacle>> {
@@ -230,7 +230,7 @@ impl Upstream {
 
     /// Finds the columns that the plan reads in `view`. The result of the last step is used again, unless `view` has
     /// opened its state again since.
-    fn projection(&self, view: &SharedView, published: &Published) -> Result<Arc<Projection>, RunError> {
+    fn projection(&self, view: &StoredRelation, published: &State) -> Result<Arc<Projection>, RunError> {
         match self.followed.as_ref().filter(|followed| Arc::ptr_eq(&followed.opening, &published.codec)) {
             Some(followed) => Ok(Arc::clone(&followed.projection)),
             None => Projection::new(&self.input, view, self.needs_key).map(Arc::new),
@@ -240,11 +240,11 @@ impl Upstream {
     /// The present history of `view`, whose published state is `published`. `None` if it cannot be read at `lsn`.
     fn history_at(
         &self,
-        view: &Arc<SharedView>,
-        published: Option<&Published>,
+        view: &Arc<StoredRelation>,
+        published: Option<&State>,
         lsn: Lsn,
     ) -> Result<Option<History>, RunError> {
-        let is_readable = |published: &&Published| {
+        let is_readable = |published: &&State| {
             published.is_readable(&view.shard) && lsn <= published.lsn && published.window.pieces_after(lsn).is_ok()
         };
         let Some(published) = published.filter(is_readable) else { return Ok(None) };
@@ -255,15 +255,15 @@ impl Upstream {
     }
 
     /// The input for a step from `from` to `to`. `None` if `view` cannot be read at `to`.
-    fn feed(&self, view: &Arc<SharedView>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
+    fn feed(&self, view: &Arc<StoredRelation>, from: Lsn, to: Lsn) -> Result<Option<Feed>, RunError> {
         // The log is still being applied.
         if to < self.consumed_to.lsn {
             return Ok(None);
         }
 
-        let guard = view.published.read();
-        let Some(history) = self.history_at(view, guard.as_ref(), to)? else { return Ok(None) };
-        match guard.as_ref().and_then(|published| self.unread(view, published, &history.projection, [from, to])) {
+        let guard = view.states.read();
+        let Some(history) = self.history_at(view, guard.as_deref(), to)? else { return Ok(None) };
+        match guard.as_deref().and_then(|published| self.unread(view, published, &history.projection, [from, to])) {
             Some(Ok(Changes { pieces, switched_at, .. })) if switched_at.is_none_or(|end| end <= to) => {
                 return Ok(Some(Feed { history, rows: FeedRows::Changes(pieces) }));
             }

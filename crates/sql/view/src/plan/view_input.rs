@@ -18,7 +18,7 @@ use daybook_query::Finality;
 use daybook_table::{Relation, TableDefinition};
 
 use crate::plan::names::StoredResult;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::types::columns::{key_names, nullable, planned_type};
 
 /// Another view's result or the rows of a table, as a plan sees them.
@@ -90,7 +90,7 @@ impl ViewInput {
 
     /// The index in `view` of the column that the plan calls `name`, or of the column that has taken its name after it
     /// was dropped.
-    pub fn position_in(&self, view: &SharedView, name: &str) -> Option<usize> {
+    pub fn position_in(&self, view: &StoredRelation, name: &str) -> Option<usize> {
         let present = match self.planned_table() {
             Some(planned) => view.table.as_ref()?.column_for(planned.column(name)?.id)?.name.as_str(),
             None => name,

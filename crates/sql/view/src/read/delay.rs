@@ -7,7 +7,7 @@
 //! The LSNs of the relations do not show this, because an idle one stays at an old LSN. So the measure is the age of the
 //! first write that a relation lacks.
 //!
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `SharedView` (`shared.rs`), which
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `StoredRelation` (`relation.rs`), which
 //! the thread that maintains the relation shares with all readers. Its *upstreams* are the tables and views that it
 //! reads. A *cut* has the end of each partition at one LSN, and the time of that entry. `cuts_after(lsn, topics, 1)`
 //! returns the first cut after `lsn` at which one of the topics can have changed, or `None` if the log no longer knows
@@ -20,7 +20,7 @@ use daybook_handle::{NearestCut, PastPosition};
 use daybook_types::{Lsn, TopicId};
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 
 /// A relation that is behind.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl ViewHandle {
     /// How far this relation is behind the topics that it reads, directly or through other relations.
     pub fn delay(&self) -> Delay {
         let lsn = self.latest();
-        Delay { relation: self.clone(), age: (lsn > Lsn(0)).then(|| self.shared.age_of_first_write_after(lsn)) }
+        Delay { relation: self.clone(), age: (lsn > Lsn(0)).then(|| age_of_first_write_after(&self.shared, lsn)) }
     }
 }
 
@@ -57,26 +57,24 @@ impl Delay {
     }
 }
 
-impl SharedView {
-    fn age_of_first_write_after(self: &Arc<Self>, lsn: Lsn) -> Duration {
-        let relations = self.with_all_upstreams();
-        let mut topics: Vec<TopicId> = relations.iter().flat_map(|each| each.status.details().topics.clone()).collect();
-        topics.sort_unstable();
-        topics.dedup();
-        topics.retain(|topic| self.shard.may_have_changed(*topic, lsn));
-        if topics.is_empty() {
-            return Duration::ZERO;
-        }
-
-        // The log forgets most of its old steps. The time of the relation's own position is then the best estimate.
-        let since = match self.shard.cuts_after(lsn, topics, 1) {
-            Some(cuts) => cuts.first().map(|cut| cut.time),
-            None => match self.shard.nearest_cut(PastPosition::Lsn(lsn)) {
-                NearestCut::Exact(cut) | NearestCut::Earlier(cut) => Some(cut.time),
-                NearestCut::BeforeHistory { .. } => None,
-            },
-        };
-        let age_ms = since.filter(|time| time.0 >= 0).map_or(0, |time| self.clock.now_ms().saturating_sub(time.0));
-        Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))
+fn age_of_first_write_after(relation: &Arc<StoredRelation>, lsn: Lsn) -> Duration {
+    let relations = relation.with_all_upstreams();
+    let mut topics: Vec<TopicId> = relations.iter().flat_map(|each| each.status.details().topics.clone()).collect();
+    topics.sort_unstable();
+    topics.dedup();
+    topics.retain(|topic| relation.shard.may_have_changed(*topic, lsn));
+    if topics.is_empty() {
+        return Duration::ZERO;
     }
+
+    // The log forgets most of its old steps. The time of the relation's own position is then the best estimate.
+    let since = match relation.shard.cuts_after(lsn, topics, 1) {
+        Some(cuts) => cuts.first().map(|cut| cut.time),
+        None => match relation.shard.nearest_cut(PastPosition::Lsn(lsn)) {
+            NearestCut::Exact(cut) | NearestCut::Earlier(cut) => Some(cut.time),
+            NearestCut::BeforeHistory { .. } => None,
+        },
+    };
+    let age_ms = since.filter(|time| time.0 >= 0).map_or(0, |time| relation.clock.now_ms().saturating_sub(time.0));
+    Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))
 }

@@ -10,7 +10,7 @@
 //! (`needed`), for example because of a division by zero.
 //!
 //! The other methods report the state, size and lag of the relation for monitoring and for planning. All read the
-//! `SharedView`, in which the job publishes its rows (the lock `published`) and its `status`. Methods for further
+//! `StoredRelation`, in which the job publishes its rows (the lock `published`) and its `status`. Methods for further
 //! subjects are in their own files, such as `subscription.rs` and `read/index_range.rs`.
 
 use std::ops::Deref;
@@ -26,11 +26,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::read::inputs::read_offsets;
 use crate::read::needed_rows::NeededRows;
-use crate::read::snapshot::Snapshot;
+use crate::read::snapshot::{Snapshot, SnapshotRows};
 use crate::relation::changelog::ChangelogProgress;
 use crate::relation::links::Role;
-use crate::relation::shared::{SharedView, Stop};
+use crate::relation::{Stop, StoredRelation};
 use crate::state::failing_rows::{FailingRow, LISTED_MAX};
 use crate::state::index::IndexKey;
 use crate::state::sink_outbox::Outbox;
@@ -42,7 +43,7 @@ use crate::types::status::{ViewState, ViewStatus};
 /// Reads one view. Clones are cheap.
 #[derive(Clone)]
 pub struct ViewHandle {
-    pub(crate) shared: Arc<SharedView>,
+    pub(crate) shared: Arc<StoredRelation>,
     pub(crate) needed: NeededRows,
 }
 
@@ -52,7 +53,7 @@ pub struct TemporaryView {
 }
 
 impl ViewHandle {
-    pub(crate) fn new(shared: Arc<SharedView>) -> Self {
+    pub(crate) fn new(shared: Arc<StoredRelation>) -> Self {
         Self { shared, needed: NeededRows::default() }
     }
 
@@ -109,14 +110,14 @@ impl ViewHandle {
     pub fn is_working_toward(&self, lsn: Lsn) -> bool {
         let shared = &self.shared;
         let latest = self.latest();
-        let has_topic = |relation: &SharedView| {
+        let has_topic = |relation: &StoredRelation| {
             relation.table.as_ref().is_some_and(|table| shared.shard.catalog().topic(&table.topic).is_some())
         };
-        let is_working = |relation: &Arc<SharedView>| match relation.status.state() {
+        let is_working = |relation: &Arc<StoredRelation>| match relation.status.state() {
             ViewState::Live | ViewState::CatchingUp { .. } => true,
             // A table opens again after each migration.
             ViewState::Opening if has_topic(relation) => true,
-            _ => !relation.is_stopped() && relation.frozen.is_in_step(),
+            _ => !relation.is_stopped() && relation.states.is_in_step(),
         };
 
         // An idle table need not be woken. A view can also be behind a migration, which changes no topic.
@@ -125,7 +126,7 @@ impl ViewHandle {
         latest < lsn
             && !is_idle
             && shared.with_all_upstreams().iter().all(is_working)
-            && shared.recent_state().is_none_or(|published| published.outbox.is_none())
+            && shared.states.recent().is_none_or(|published| published.outbox.is_none())
     }
 
     /// Waits up to `wait_max` until the view is readable at `lsn`. Fails immediately if the view is stalled.
@@ -158,9 +159,9 @@ impl ViewHandle {
     }
 
     /// The rows as of exactly `at`, in batches, unaffected by later changes. Blocks while reading from disk.
-    pub fn scan(&self, at: Lsn) -> Result<Snapshot, SnapshotError> {
+    pub fn scan(&self, at: Lsn) -> Result<SnapshotRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let snapshot = view.snapshot(Some(at))?;
+        let snapshot = Snapshot::of_current_state(&view, at)?.rows()?;
         self.needed.check(&view, at, None).map(|()| snapshot)
     }
 
@@ -168,7 +169,7 @@ impl ViewHandle {
     /// that number of columns.
     pub fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let rows = if view.key == self.shared.key { view.lookup(at, key)? } else { None };
+        let rows = if view.key == self.shared.key { Snapshot::at(&view, at)?.get(key)? } else { None };
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
@@ -182,31 +183,31 @@ impl ViewHandle {
     pub fn has_index(&self, parts: &[IndexPart]) -> bool {
         let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
         let keys = key.with_collated(&self.shared.schema);
-        self.shared.recent_state().is_some_and(|published| keys.iter().all(|key| published.indexes.has(key)))
+        self.shared.states.recent().is_some_and(|published| keys.iter().all(|key| published.indexes.has(key)))
     }
 
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.
     pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
         let keys = IndexKey::new(&self.shared.schema, parts).ok()?.with_collated(&self.shared.schema);
-        let published = self.shared.published.read();
-        let published = published.as_ref()?;
+        let published = self.shared.states.read();
+        let published = published.as_deref()?;
         let entry_bytes = keys.iter().map(|key| published.indexes.entry_bytes(key)).sum::<Option<u64>>()?;
         Some(entry_bytes.saturating_mul(published.result.count()))
     }
 
     /// The size of its rows before compression.
     pub fn result_bytes(&self) -> u64 {
-        self.shared.recent_state().map_or(0, |published| published.result.total_bytes())
+        self.shared.states.recent().map_or(0, |published| published.result.total_bytes())
     }
 
     /// The size of the changes that it keeps for views and sinks that are behind. See [`ViewStatus::held_bytes`].
     pub fn held_bytes(&self) -> u64 {
-        self.shared.recent_state().map_or(0, |published| published.window.held.bytes() as u64)
+        self.shared.states.recent().map_or(0, |published| published.window.held.bytes() as u64)
     }
 
     /// The number of rows at the latest LSN.
     pub fn row_count(&self) -> u64 {
-        self.shared.recent_state().map_or(0, |published| published.result.count())
+        self.shared.states.recent().map_or(0, |published| published.result.count())
     }
 
     /// Whether it cannot advance until a source has delivered the values of a new, replaced or retyped column.
@@ -231,13 +232,13 @@ impl ViewHandle {
 
     /// Some of the rows that the query cannot compute now.
     pub fn failing_rows(&self) -> Result<Vec<FailingRow>, SnapshotError> {
-        let rows = self.shared.published.read().as_ref().map(|published| published.failing.list(LISTED_MAX));
+        let rows = self.shared.states.read().as_deref().map(|published| published.failing.list(LISTED_MAX));
         rows.unwrap_or(Ok(Vec::new())).map_err(|error| self.shared.unreadable(error))
     }
 
     /// The number of all rows that the query cannot compute now.
     pub fn failing_count(&self) -> u64 {
-        self.shared.recent_state().map_or(0, |published| published.failing.count())
+        self.shared.states.recent().map_or(0, |published| published.failing.count())
     }
 
     /// Whether it has failing rows, and lets clients read its result without them.
@@ -260,7 +261,7 @@ impl ViewHandle {
         self.shared.with_all_upstreams().iter().find_map(|view| {
             let all = view.status.rejected().summary()?;
             let counts =
-                view.recent_state().and_then(|published| published.table.as_ref().map(|table| table.counts.clone()));
+                view.states.recent().and_then(|published| published.table.as_ref().map(|table| table.counts.clone()));
             let Some(counts) = counts else { return Some(all) };
 
             let daybook_table::Rejected { partition, offset, time, reason, value, .. } = counts.first_rejected?;
@@ -273,7 +274,7 @@ impl ViewHandle {
     pub fn status(&self) -> ViewStatus {
         let shared = &self.shared;
         let held_bytes = self.held_bytes();
-        let (oldest, rows, memory_bytes) = match shared.recent_state() {
+        let (oldest, rows, memory_bytes) = match shared.states.recent() {
             Some(published) => (
                 published.window.oldest().max(shared.named_since()),
                 published.outbox.as_ref().map_or(published.result.count(), Outbox::count),
@@ -304,7 +305,7 @@ impl ViewHandle {
             rejected,
             checkpoint: about.checkpoint,
             topic: shared.topic.clone(),
-            changelog_failure: shared.changelog_failure(),
+            changelog_failure: shared.holders.changelog_failure(),
             operators: about.operators.clone(),
         }
     }
@@ -317,7 +318,7 @@ impl ViewHandle {
         let _ = checkpoints.changed().await;
     }
 
-    /// Whether this member keeps it, and it is not moving. Much faster than [`crate::Views::is_here`], which it implies.
+    /// Whether this member keeps it, and it is not moving. Much faster than [`crate::Locator::is_here`], which it implies.
     pub fn is_settled(&self) -> bool {
         self.shared.presence() == daybook_handle::Presence::Kept
     }
@@ -340,7 +341,7 @@ impl ViewHandle {
     /// Records that aren't in the view, and the age of the oldest of them.
     pub(crate) fn lag(&self, lsn: Lsn) -> (u64, u64) {
         let shared = &self.shared;
-        let (topics, ends) = shared.read_offsets();
+        let (topics, ends) = read_offsets(&shared);
         let cut = shared.shard.cut_of(&topics);
         let mut records = 0;
         for (partition, cut) in cut.partitions() {

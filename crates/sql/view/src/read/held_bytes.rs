@@ -11,7 +11,7 @@
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 
 /// The changes that one reader holds in one relation, beyond the history of that relation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,9 +31,10 @@ impl ViewHandle {
         let stored = own.get()?;
 
         let inputs = self.shared.upstreams().into_iter().filter(|input| input.holders.has_view(own));
-        let of_changelog = self.shared.changelog_hold().and_then(|written| self.shared.held_bytes(written, written));
+        let of_changelog =
+            self.shared.holders.of_changelog().and_then(|written| held_bytes(&self.shared, written, written));
         inputs
-            .filter_map(|input| input.held_bytes(stored, read))
+            .filter_map(|input| held_bytes(&input, stored, read))
             .chain(of_changelog)
             .max_by_key(|held| (held.is_lost, held.bytes))
     }
@@ -41,7 +42,7 @@ impl ViewHandle {
     /// What a sink holds of the changes of this relation. For a sink that appends, it is the size of the undelivered
     /// rows, which its view keeps in an *outbox*. `None` if the sink reads neither.
     pub fn held_by_sink(&self, sink: &str) -> Option<HeldBytes> {
-        if let Some(published) = self.shared.published.read().as_ref()
+        if let Some(published) = self.shared.states.read().as_deref()
             && let Some(outbox) = &published.outbox
         {
             let bytes_max = published.window.held.bytes_max as u64;
@@ -49,17 +50,15 @@ impl ViewHandle {
         }
 
         let committed = self.shared.holders.of_sink(sink)?;
-        self.shared.held_bytes(committed, committed)
+        held_bytes(&self.shared, committed, committed)
     }
 }
 
-impl SharedView {
-    /// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
-    fn held_bytes(&self, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
-        let published = self.published.read();
-        let held = &published.as_ref()?.window.held;
-        // A reader at LSN 0 is still loading its input.
-        let is_lost = read > Lsn(0) && read < held.lost_up_to;
-        Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })
-    }
+/// For a reader that has stored the changes up to `stored`, and has read those up to `read`.
+fn held_bytes(relation: &StoredRelation, stored: Lsn, read: Lsn) -> Option<HeldBytes> {
+    let published = relation.states.read();
+    let held = &published.as_deref()?.window.held;
+    // A reader at LSN 0 is still loading its input.
+    let is_lost = read > Lsn(0) && read < held.lost_up_to;
+    Some(HeldBytes { bytes: held.bytes_after(stored) as u64, bytes_max: held.bytes_max as u64, is_lost })
 }

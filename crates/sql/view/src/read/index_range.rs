@@ -26,9 +26,10 @@ use daybook_table::primary_key_values;
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::read::snapshot::Snapshot;
+use crate::relation::StoredRelation;
+use crate::state::State;
 use crate::state::index::{IndexKey, LOOKUP_BYTES_MAX, entry};
-use crate::state::published::Published;
 use crate::state::result::Rows;
 use crate::store::row_codec::{STORAGE_KEY_BYTES_MAX, key_values, storage_key_of};
 use crate::types::error::SnapshotError;
@@ -90,29 +91,25 @@ impl ViewHandle {
     /// At least the rows of `range` at exactly `at`, in no order. `None` if the caller has to scan.
     pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let rows = view.read_range(&*view.state_to_read(at)?, at, range)?;
+        let rows = Snapshot::at(&view, at)?.range(range)?;
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
     /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
     pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
-        let published = self.shared.published.read();
-        let published = self.shared.readable(published.as_ref(), earliest)?;
-        self.shared.check_failure(published.lsn)?;
-        self.shared.read_range(published, published.lsn, range)
+        let snapshot = Snapshot::latest(&self.shared, earliest)?;
+        self.shared.check_failure(snapshot.lsn)?;
+        snapshot.range(range)
     }
 }
 
-impl SharedView {
-    fn read_range(
-        &self,
-        published: &Published,
-        at: Lsn,
-        range: &KeyRange<'_>,
-    ) -> Result<Option<RecordBatch>, SnapshotError> {
-        let is_key = self.key.as_deref().is_some_and(|key| range.key.has_columns(key));
-        let primary_key = self.key.iter().flatten().filter(|_| is_key && self.is_table);
-        let encoder = KeyEncoder { primary_key: primary_key.map(|column| self.schema.field(*column)).collect() };
+impl Snapshot<'_> {
+    fn range(&self, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
+        let published = &*self.state;
+        let StoredRelation { key, schema, is_table, .. } = &**self.relation;
+        let is_key = key.as_deref().is_some_and(|key| range.key.has_columns(key));
+        let primary_key = key.iter().flatten().filter(|_| is_key && *is_table);
+        let encoder = KeyEncoder { primary_key: primary_key.map(|column| schema.field(*column)).collect() };
         let Some(prefixes) = range.prefixes(&encoder).filter(|_| is_key || published.indexes.has(range.key)) else {
             return Ok(None);
         };
@@ -134,7 +131,7 @@ impl SharedView {
             of_key(published, parts.collect(), is_descending)
         };
 
-        let later = self.weights_after(published, at, &|_| true)?;
+        let later = self.weights_after(&|_| true)?;
         let found = Found { decoded: Vec::new(), rows: Vec::new(), room: range.rows_max, bytes: 0, later };
         let prefix = prefixes.first().map_or(&[][..], Vec::as_slice);
         let Some(mut found) =
@@ -216,7 +213,7 @@ impl Found {
     /// `None` if the rows are too many, or if the first rows cannot be determined.
     fn read(
         mut self,
-        published: &Published,
+        published: &State,
         range: &KeyRange<'_>,
         encoder: &KeyEncoder<'_>,
         prefix: &[u8],
@@ -281,7 +278,7 @@ impl Found {
 }
 
 /// The changed entries are not in order, so those of all `parts` are found and sorted at once.
-fn of_key(published: &Published, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
+fn of_key(published: &State, parts: Vec<Keys>, is_descending: bool) -> Entries<'_> {
     let from = parts.iter().map(|keys| &keys.start[..]).min().unwrap_or_default();
     let to = parts.iter().map(|keys| &keys.end[..]).max().unwrap_or_default();
     let mut changed =
@@ -299,7 +296,7 @@ fn of_key(published: &Published, parts: Vec<Keys>, is_descending: bool) -> Entri
 
 /// The keys and values of an index, without its prefix.
 fn of_index<'k>(
-    published: &'k Published,
+    published: &'k State,
     prefix: &'k [u8],
     keys: Keys,
     is_descending: bool,
@@ -318,7 +315,7 @@ fn of_index<'k>(
 /// The entry of a large row has only its key, and looking that up costs far more than reading the entry. So if all entries
 /// are needed, they are counted first.
 fn with_rows<'k>(
-    published: &'k Published,
+    published: &'k State,
     entries: impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k,
     range: &KeyRange<'_>,
 ) -> Option<Entries<'k>> {

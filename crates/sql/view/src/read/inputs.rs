@@ -19,7 +19,7 @@ use daybook_handle::{NearestCut, PastPosition};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::types::invalid_and_late_records::{COMPACTED_UNREAD, REMOVED_UNSTORED};
 use crate::types::status::ViewState;
 
@@ -51,7 +51,7 @@ impl ViewHandle {
             // `read_at` is the LSN up to which the rows reflect all erasures. A view keeps the records that were erased
             // after its state was created (`origin`), whereas a table applies each erasure in place.
             let erased =
-                view.published.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.erased));
+                view.states.read().as_deref().and_then(|published| Some(published.table.as_ref()?.identity.erased));
             let read_at = Lsn(view.links().origin.0.saturating_sub(1)).max(erased.unwrap_or_default());
             view.status.details().names.values().for_each(|topic| from.add(topic, derivation, read_at));
         }
@@ -83,7 +83,7 @@ impl ViewHandle {
                 read_topics.extend(view.status.details().topics.iter().copied());
             }
 
-            let (topics, ends) = view.read_offsets();
+            let (topics, ends) = read_offsets(&view);
             let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
             for partition in topics.flat_map(|topic| topic.partition_ids()) {
                 let next = ends.get(&partition).copied().map(Offset);
@@ -93,7 +93,7 @@ impl ViewHandle {
 
         let is_stalled = matches!(shared.status.state(), ViewState::Stalled { .. });
         let latest = self.latest();
-        let failure = shared.failure_at(latest).or_else(|| shared.changelog_failure());
+        let failure = shared.failure_at(latest).or_else(|| shared.holders.changelog_failure());
         let has_failed = is_stalled || failure.is_some() || self.lacks_rights();
         let can_skip_rows = !is_stalled && shared.status.failures().fails_by_own_rows(latest);
 
@@ -114,36 +114,34 @@ impl ViewHandle {
     }
 }
 
-impl SharedView {
-    /// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
-    pub fn read_offsets(&self) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
-        let about = self.status.details();
-        let mut topics = about.topics.clone();
-        let mut ends = about.ends.clone();
-        drop(about);
+/// The topics that the view reads directly or through its tables, and the next offset in each partition that it has read.
+pub(crate) fn read_offsets(relation: &StoredRelation) -> (Vec<TopicId>, BTreeMap<PartitionId, i64>) {
+    let about = relation.status.details();
+    let mut topics = about.topics.clone();
+    let mut ends = about.ends.clone();
+    drop(about);
 
-        let mut of_tables =
-            Vec::from_iter(self.tables().iter().flat_map(|table| table.status.details().topics.clone()));
-        of_tables.retain(|topic| !topics.contains(topic));
-        let lsn = *self.lsn.borrow();
-        // The view has no offsets of its own in the topics of its tables. They are taken from the *cut* at its LSN,
-        // which says where each partition ended then.
-        let cut = if of_tables.is_empty() || lsn == Lsn(0) {
-            None
-        } else if !of_tables.iter().any(|topic| self.shard.may_have_changed(*topic, lsn)) {
-            Some(self.shard.cut_of(&of_tables))
-        } else if let NearestCut::Exact(cut) | NearestCut::Earlier(cut) = self.shard.nearest_cut(PastPosition::Lsn(lsn))
-        {
-            Some(cut)
-        } else {
-            None
-        };
+    let mut of_tables =
+        Vec::from_iter(relation.tables().iter().flat_map(|table| table.status.details().topics.clone()));
+    of_tables.retain(|topic| !topics.contains(topic));
+    let lsn = *relation.lsn.borrow();
+    // The view has no offsets of its own in the topics of its tables. They are taken from the *cut* at its LSN,
+    // which says where each partition ended then.
+    let cut = if of_tables.is_empty() || lsn == Lsn(0) {
+        None
+    } else if !of_tables.iter().any(|topic| relation.shard.may_have_changed(*topic, lsn)) {
+        Some(relation.shard.cut_of(&of_tables))
+    } else if let NearestCut::Exact(cut) | NearestCut::Earlier(cut) = relation.shard.nearest_cut(PastPosition::Lsn(lsn))
+    {
+        Some(cut)
+    } else {
+        None
+    };
 
-        let read = cut.iter().flat_map(|cut| cut.partitions()).filter(|(id, _)| of_tables.contains(&id.topic));
-        ends.extend(read.map(|(id, cut)| (id, cut.end.0)));
-        topics.append(&mut of_tables);
-        topics.sort_unstable();
-        topics.dedup();
-        (topics, ends)
-    }
+    let read = cut.iter().flat_map(|cut| cut.partitions()).filter(|(id, _)| of_tables.contains(&id.topic));
+    ends.extend(read.map(|(id, cut)| (id, cut.end.0)));
+    topics.append(&mut of_tables);
+    topics.sort_unstable();
+    topics.dedup();
+    (topics, ends)
 }

@@ -21,9 +21,9 @@ use daybook_table::NeedsRows;
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
+use crate::relation::StoredRelation;
 use crate::relation::failure_history::Period;
 use crate::relation::selection::RowSelection;
-use crate::relation::shared::SharedView;
 use crate::types::error::SnapshotError;
 
 #[derive(Clone, Default)]
@@ -96,13 +96,13 @@ impl NeededRows {
         Self { test, compared_columns, read_columns }
     }
 
-    /// See [`SharedView::failure_periods`].
-    pub fn periods(&self, view: &SharedView, lsns: RangeInclusive<Lsn>, only_new: bool) -> Vec<Period> {
+    /// See [`StoredRelation::failure_periods`].
+    pub fn periods(&self, view: &StoredRelation, lsns: RangeInclusive<Lsn>, only_new: bool) -> Vec<Period> {
         view.failure_periods(lsns, only_new, self.read_columns.as_deref())
     }
 
     /// Fails if a needed row within `selection` is affected at `at`, which the view must have reached.
-    pub fn check(&self, view: &SharedView, at: Lsn, selection: Option<&RowSelection>) -> Result<(), SnapshotError> {
+    pub fn check(&self, view: &StoredRelation, at: Lsn, selection: Option<&RowSelection>) -> Result<(), SnapshotError> {
         let periods = self.periods(view, at..=at, false);
         self.first_failure(periods, view, selection).map_or(Ok(()), |period| Err(period.error(view)))
     }
@@ -111,7 +111,7 @@ impl NeededRows {
     pub fn first_failure(
         &self,
         mut periods: Vec<Period>,
-        view: &SharedView,
+        view: &StoredRelation,
         selection: Option<&RowSelection>,
     ) -> Option<Period> {
         let is_compared =

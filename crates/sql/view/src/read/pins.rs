@@ -9,14 +9,14 @@ use std::sync::Arc;
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 
 /// Pins of some relations. A clone shares them, and the last one releases them.
 #[derive(Clone, Default)]
 pub struct Pins(Vec<Arc<Pin>>);
 
 struct Pin {
-    relation: Arc<SharedView>,
+    relation: Arc<StoredRelation>,
     lsn: Lsn,
 }
 

@@ -7,13 +7,13 @@ use daybook_types::Lsn;
 
 use crate::history::HistoryGap;
 use crate::read::handle::ViewHandle;
-use crate::relation::frozen::PublishedGuard;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
+use crate::relation::states::StateGuard;
 
 impl ViewHandle {
     /// The last LSN up to `lsn` at which a query can read the rows without waiting.
     pub fn last_readable(&self, lsn: Lsn) -> Option<Lsn> {
-        let last_in = |published: PublishedGuard<'_>| match published.window.after(lsn.min(published.lsn)).err() {
+        let last_in = |published: StateGuard<'_>| match published.window.after(lsn.min(published.lsn)).err() {
             None => Some(lsn.min(published.lsn)),
             Some(HistoryGap::Skipped { before, .. }) => Some(before),
             Some(HistoryGap::Before { .. }) => None,
@@ -21,7 +21,7 @@ impl ViewHandle {
 
         let shared = &self.shared;
         let current =
-            shared.current_state().filter(|published| published.is_readable(&shared.shard) && !shared.is_stopped());
+            shared.states.current().filter(|published| published.is_readable(&shared.shard) && !shared.is_stopped());
         current.and_then(last_in).or_else(|| shared.frozen_up_to(lsn).and_then(last_in))
     }
 
@@ -30,8 +30,8 @@ impl ViewHandle {
     /// complete.
     pub fn is_behind_bulk_work(&self) -> bool {
         let latest = self.latest();
-        let has_later_work = |relation: &Arc<SharedView>| {
-            relation.links().columns.values_from > latest || relation.frozen.has_step_after(latest)
+        let has_later_work = |relation: &Arc<StoredRelation>| {
+            relation.links().columns.values_from > latest || relation.states.has_step_after(latest)
         };
         self.shared.with_all_upstreams().iter().any(has_later_work)
     }

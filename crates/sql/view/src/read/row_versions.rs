@@ -6,8 +6,8 @@
 //! added has no known start. For example, if LSN 100 changes `(7, 'new')` to `(7, 'paid')`, the first version ends at
 //! LSN 100, and the second begins there and has no end.
 //!
-//! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `SharedView`, which
-//! the table's job shares with its readers. Its lock `published` has the `Published` state, or `None` while the
+//! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `StoredRelation`, which
+//! the table's job shares with its readers. Its lock `published` has the `State` state, or `None` while the
 //! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
 //! `Piece` is one of those changes, whose rows can be on disk. `rows.needed` makes the read fail if a value that the
 //! query needs has not fitted its column in any of the versions. `has_same_rows` is false if the caller's transaction
@@ -25,7 +25,7 @@ use hashbrown::HashMap;
 
 use crate::history::{Change, Piece, Shortened};
 use crate::read::table_handle::TableHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::store::row_codec::RowCodec;
 use crate::types::error::SnapshotError;
 
@@ -38,7 +38,7 @@ pub struct RowVersions {
     pub skipped: Option<(Lsn, Lsn)>,
     /// The earliest versions are the rows at this LSN.
     pub first: Lsn,
-    table: Arc<SharedView>,
+    table: Arc<StoredRelation>,
     codec: Arc<RowCodec>,
     schema: SchemaRef,
     current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send>,
@@ -70,7 +70,7 @@ impl TableHandle {
         schema: SchemaRef,
     ) -> Result<RowVersions, SnapshotError> {
         let table = Arc::clone(&self.rows.shared);
-        let (codec, changes) = table.retained_up_to(at)?;
+        let (codec, changes) = retained_up_to(&table, at)?;
         let current: Box<dyn Iterator<Item = Result<RecordBatch, SnapshotError>> + Send> = match keys {
             Some(keys) => Box::new(self.lookup(at, keys)?.into_iter().map(Ok)),
             None => Box::new(self.rows.scan(at)?),
@@ -93,7 +93,7 @@ impl TableHandle {
         let mut versions =
             RowVersions { skipped, first, table, codec, schema, current, starts: HashMap::new(), ended: Vec::new() };
         for piece in changes {
-            match versions.table.retained_in(&versions.codec, &piece, at)? {
+            match retained_in(&versions.table, &versions.codec, &piece, at)? {
                 Some(change) => {
                     versions.add(&change, storage_keys.as_ref()).map_err(|error| versions.table.unreadable(error))?
                 }
@@ -109,21 +109,21 @@ impl TableHandle {
 
     /// When and why changes were removed before the age in `retain`. `None` if none were.
     pub fn shortened(&self) -> Option<Shortened> {
-        self.rows.shared.published.read().as_ref()?.window.shortened
+        self.rows.shared.states.read().as_deref()?.window.shortened
     }
 
     /// Whether the retained changes give the rows at `lsn`. The table must have reached it.
     pub fn retains(&self, lsn: Lsn) -> bool {
         let shared = &self.rows.shared;
-        let published = shared.published.read();
+        let published = shared.states.read();
         self.has_same_rows
-            && shared.readable(published.as_ref(), lsn).is_ok_and(|published| published.window.after(lsn).is_ok())
+            && shared.readable(published.as_deref(), lsn).is_ok_and(|published| published.window.after(lsn).is_ok())
     }
 
     /// The LSN of the last retained change up to `time`, or 0. `None` if the next step can have such changes too.
     pub fn last_change_until(&self, time: TimestampMs) -> Option<Lsn> {
-        let published = self.rows.shared.published.read();
-        let window = &published.as_ref()?.window;
+        let published = self.rows.shared.states.read();
+        let window = &published.as_deref()?.window;
 
         let mut last = Lsn(0);
         for change in window.after(window.oldest()).ok()? {
@@ -136,25 +136,27 @@ impl TableHandle {
     }
 }
 
-impl SharedView {
-    /// The rows of a piece from [`Self::retained_up_to`], which has returned `codec`.
-    fn retained_in(&self, codec: &Arc<RowCodec>, piece: &Piece, at: Lsn) -> Result<Option<Arc<Change>>, SnapshotError> {
-        let published = self.published.read();
-        let published = published
-            .as_ref()
-            .filter(|published| Arc::ptr_eq(&published.codec, codec))
-            .ok_or_else(|| self.refusal(at))?;
-        published.window.load(piece, &published.held).map_err(|error| self.unreadable(error))
-    }
+/// The rows of a piece from [`retained_up_to`], which has returned `codec`.
+fn retained_in(
+    table: &StoredRelation,
+    codec: &Arc<RowCodec>,
+    piece: &Piece,
+    at: Lsn,
+) -> Result<Option<Arc<Change>>, SnapshotError> {
+    let published = table.states.read();
+    let published = published
+        .as_deref()
+        .filter(|published| Arc::ptr_eq(&published.codec, codec))
+        .ok_or_else(|| table.refusal(at))?;
+    published.window.load(piece, &published.held).map_err(|error| table.unreadable(error))
+}
 
-    fn retained_up_to(&self, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Piece>), SnapshotError> {
-        let published = self.published.read();
-        let published = self.readable(published.as_ref(), at)?;
-        let changes =
-            published.window.after(published.window.oldest()).map_err(|gap| self.history_gap_error(at, gap))?;
-        let changes = changes.take_while(|change| change.lsn <= at).cloned().collect();
-        Ok((Arc::clone(&published.codec), changes))
-    }
+fn retained_up_to(table: &StoredRelation, at: Lsn) -> Result<(Arc<RowCodec>, Vec<Piece>), SnapshotError> {
+    let published = table.states.read();
+    let published = table.readable(published.as_deref(), at)?;
+    let changes = published.window.after(published.window.oldest()).map_err(|gap| table.history_gap_error(at, gap))?;
+    let changes = changes.take_while(|change| change.lsn <= at).cloned().collect();
+    Ok((Arc::clone(&published.codec), changes))
 }
 
 impl RowVersions {

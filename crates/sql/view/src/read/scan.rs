@@ -13,8 +13,7 @@
 //! - Both parts then undo the changes from LSN 101 to 105, which the code calls `later`.
 //!
 //! `scan_parts` serves queries, `scan_from` serves readers that must be able to continue at a cursor, and
-//! `scan_columns` reads some columns in one thread. They are methods of the reader's `ViewHandle`, or of the
-//! `SharedView` behind it, which has the published rows of one running relation.
+//! `ColumnRows::scan` reads some columns in one thread.
 //!
 //! All parts are chosen under one lock of the relation, and each keeps what it needs: its chunks and their log, or its
 //! snapshot. Only a part whose chunks turn out to be unreadable falls back to the store, and then needs the relation's
@@ -35,8 +34,8 @@ use parking_lot::Mutex;
 
 use super::store_ranges::{keys_between, open_ranges};
 use crate::read::handle::ViewHandle;
-use crate::read::snapshot::Snapshot;
-use crate::relation::shared::SharedView;
+use crate::read::snapshot::{CHANGED_DURING_SCAN, Snapshot, SnapshotRows, check_scan_is_valid};
+use crate::relation::StoredRelation;
 use crate::state::chunks::change_log::{LaterChanges, NetChanges, SharedLog};
 use crate::state::chunks::range_chunks::{ChunksById, RangeChunks, Remaining, in_batches, selected};
 use crate::state::chunks::ranges::KeyBounds;
@@ -81,7 +80,7 @@ pub struct ScannedRows {
 
 /// The rows of one range of keys.
 struct RangeRows {
-    view: Arc<SharedView>,
+    view: Arc<StoredRelation>,
     /// The codec with which the scan has begun. A relation gets a new one whenever it opens its state, so this shows
     /// whether the scan is still valid.
     codec: Arc<RowCodec>,
@@ -101,7 +100,7 @@ enum Order {
 
 enum Source {
     /// The rows come from the store. The first read takes this snapshot, and a later one opens another.
-    Store(Box<Mutex<Option<Snapshot>>>),
+    Store(Box<Mutex<Option<SnapshotRows>>>),
     Chunks(Box<CachedRows>),
 }
 
@@ -148,7 +147,8 @@ impl ViewHandle {
         let set = chunks.cache_files(&view);
         set.iter().for_each(|set| chunks.note_scan(&view, set));
 
-        let parts = view.scan_ranges(at, set.as_ref(), &view.dividing_keys(at, threads), Order::Any)?;
+        let keys = dividing_keys(&view, at, threads);
+        let parts = Snapshot::at(&view, at)?.scan(set.as_ref(), &keys, Order::Any)?;
         self.needed.check(&view, at, None).map(|()| ScanParts(parts))
     }
 
@@ -156,16 +156,15 @@ impl ViewHandle {
     /// in batches of up to `rows_max`. The first cursor is empty. The caller must check for failing and unfit rows.
     pub(crate) fn scan_from(&self, at: Lsn, from: &[u8], rows_max: usize) -> Result<ResumableRows, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let chunks =
-            view.readable(view.published.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
+        let chunks = Arc::clone(&Snapshot::of_current_state(&view, at)?.state.chunks);
         // Chunks can only be read from their beginning, so a scan that continues at a cursor reads the store.
         let set = chunks.cache_files(&view).filter(|_| from.is_empty() && rows_max >= CHUNK_READER_ROWS_MIN);
 
         // Cursors need the rows in the order of their keys. But if there is only one range without chunks,
-        // `scan_ranges` takes a shortcut that returns them in no order. So the keys are always divided: at the cursor,
+        // `Snapshot::scan` takes a shortcut that returns them in no order. So the keys are always divided: at the cursor,
         // or else at `[0]`, the smallest key that is not empty.
         let division = Bytes::copy_from_slice(if from.is_empty() { &[0] } else { from });
-        let mut ranges = view.scan_ranges(at, set.as_ref(), &[division], Order::ByKey)?;
+        let mut ranges = Snapshot::at(&view, at)?.scan(set.as_ref(), &[division], Order::ByKey)?;
         ranges.retain(|range| range.bounds.end[..] > *from);
 
         let batches = ranges.into_iter().flat_map(move |range| range.read_with_cursors(rows_max));
@@ -182,6 +181,16 @@ impl ScanParts {
     }
 }
 
+impl ColumnRows {
+    /// The ascending `columns` of the rows at `at`, from the chunks that exist.
+    pub(crate) fn scan(relation: &Arc<StoredRelation>, at: Lsn, columns: Vec<usize>) -> Result<Self, SnapshotError> {
+        let chunks = Arc::clone(&Snapshot::of_current_state(relation, at)?.state.chunks);
+        let set = chunks.cache_files(relation);
+        let ranges = Snapshot::at(relation, at)?.scan(set.as_ref(), &[], Order::Any)?;
+        Ok(Self { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
+    }
+}
+
 impl Iterator for ColumnRows {
     type Item = Result<RecordBatch, SnapshotError>;
 
@@ -190,28 +199,14 @@ impl Iterator for ColumnRows {
     }
 }
 
-impl SharedView {
-    /// The ascending `columns` of the rows at `at`, from the chunks that exist.
-    pub(crate) fn scan_columns(self: &Arc<Self>, at: Lsn, columns: Vec<usize>) -> Result<ColumnRows, SnapshotError> {
-        let chunks =
-            self.readable(self.published.read().as_ref(), at).map(|published| Arc::clone(&published.chunks))?;
-        let ranges = self.scan_ranges(at, chunks.cache_files(self).as_ref(), &[], Order::Any)?;
-        Ok(ColumnRows { lsn: at, batches: Box::new(ranges.into_iter().flat_map(move |range| range.read(&columns))) })
-    }
-
+impl Snapshot<'_> {
     /// A range without chunks is divided at the ascending `keys`.
-    fn scan_ranges(
-        self: &Arc<Self>,
-        at: Lsn,
-        set: Option<&ChunkSet>,
-        keys: &[Bytes],
-        order: Order,
-    ) -> Result<Vec<RangeRows>, SnapshotError> {
-        let published = &*self.state_to_read(at)?;
+    fn scan(&self, set: Option<&ChunkSet>, keys: &[Bytes], order: Order) -> Result<Vec<RangeRows>, SnapshotError> {
+        let published = &*self.state;
         let part = |bounds, rows, source| RangeRows {
-            view: Arc::clone(self),
+            view: Arc::clone(self.relation),
             codec: Arc::clone(&published.codec),
-            at,
+            at: self.lsn,
             bounds,
             rows,
             source,
@@ -221,15 +216,11 @@ impl SharedView {
         // A single range without chunks is the whole relation. A plain snapshot serves it, which takes the rows that
         // are in memory from there, in no order.
         if let [Planned { bounds, rows, cached: None }] = &planned[..] {
-            let whole = Box::new(Mutex::new(Some(self.snapshot_of(published, at)?)));
+            let whole = Box::new(Mutex::new(Some(self.rows()?)));
             return Ok(vec![part(bounds.clone(), *rows, Source::Store(whole))]);
         }
 
-        let later = self.weights_after_by_range(
-            published,
-            at,
-            &Vec::from_iter(planned.iter().map(|range| range.bounds.clone())),
-        )?;
+        let later = self.weights_after_by_range(&Vec::from_iter(planned.iter().map(|range| range.bounds.clone())))?;
         let uncached = planned.iter().filter(|range| range.cached.is_none()).map(|range| range.bounds.clone());
         let mut entries = open_ranges(&published.result, &Vec::from_iter(uncached)).into_iter();
 
@@ -242,8 +233,7 @@ impl SharedView {
                     Source::Chunks(Box::new(CachedRows { chunks, log, later, resolved: Mutex::default() }))
                 }
                 None => {
-                    let snapshot =
-                        entries.next().map(|entries| Snapshot::of_entries(self, published, at, entries, later));
+                    let snapshot = entries.next().map(|entries| SnapshotRows::of_entries(self, entries, later));
                     Source::Store(Box::new(Mutex::new(snapshot)))
                 }
             };
@@ -251,60 +241,55 @@ impl SharedView {
         }
         Ok(parts)
     }
+}
 
-    /// Keys that divide the large ranges without chunks. Any keys give the same rows, so the store is read without the lock.
-    fn dividing_keys(&self, at: Lsn, threads: usize) -> Vec<Bytes> {
-        let guard = self.state_to_read(at).ok();
-        let Some(published) = guard.as_ref().filter(|_| threads > 1) else { return Vec::new() };
-        let part_rows = (published.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
+/// Keys that divide the large ranges without chunks. Any keys give the same rows, so the store is read without the lock.
+fn dividing_keys(relation: &StoredRelation, at: Lsn, threads: usize) -> Vec<Bytes> {
+    let guard = relation.state_to_read(at).ok();
+    let Some(published) = guard.as_deref().filter(|_| threads > 1) else { return Vec::new() };
+    let part_rows = (published.chunks.cache.options().chunk_rows / PARTS_PER_CHUNK).max(1);
 
-        let ranges = published.chunks.ranges.lock();
-        let large = ranges
-            .all
-            .iter()
-            .enumerate()
-            .filter(|(_, range)| range.chunks.is_none() && range.row_count() >= 2 * part_rows);
-        let large = Vec::from_iter(large.map(|(index, range)| {
-            let bounds = ranges.bounds(index);
-            let count = (range.row_count() / part_rows).min(threads * PARTS_PER_THREAD);
-            (published.result.stored_range(&bounds.start, &bounds.end), count)
-        }));
-        drop(ranges);
-        drop(guard);
+    let ranges = published.chunks.ranges.lock();
+    let large =
+        ranges.all.iter().enumerate().filter(|(_, range)| range.chunks.is_none() && range.row_count() >= 2 * part_rows);
+    let large = Vec::from_iter(large.map(|(index, range)| {
+        let bounds = ranges.bounds(index);
+        let count = (range.row_count() / part_rows).min(threads * PARTS_PER_THREAD);
+        (published.result.stored_range(&bounds.start, &bounds.end), count)
+    }));
+    drop(ranges);
+    drop(guard);
 
-        let keys = large.into_iter().filter_map(|(mut entries, count)| {
-            let (first, _) = entries.next()?.ok()?;
-            let (last, _) = entries.next_back()?.ok()?;
-            Some(keys_between(&first, &last, count))
-        });
-        keys.flatten().collect()
-    }
+    let keys = large.into_iter().filter_map(|(mut entries, count)| {
+        let (first, _) = entries.next()?.ok()?;
+        let (last, _) = entries.next_back()?.ok()?;
+        Some(keys_between(&first, &last, count))
+    });
+    keys.flatten().collect()
+}
 
-    /// The values of `column` in the rows with the lowest and the highest storage key. For the first column of the key,
-    /// they estimate its minimum and its maximum. `None` unless the column has integers or times.
-    fn values_at_ends(&self, column: usize) -> Option<[ScalarValue; 2]> {
-        let data_type = self.schema.field(column).data_type();
-        let guard = self.recent_state();
-        let published = guard.as_ref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
+/// The values of `column` in the rows with the lowest and the highest storage key. For the first column of the key,
+/// they estimate its minimum and its maximum. `None` unless the column has integers or times.
+fn values_at_ends(relation: &StoredRelation, column: usize) -> Option<[ScalarValue; 2]> {
+    let data_type = relation.schema.field(column).data_type();
+    let guard = relation.states.recent();
+    let published = guard.as_deref().filter(|_| data_type.is_integer() || data_type.is_temporal())?;
 
-        let changed = || published.result.changed().filter(|(_, rows)| !rows.is_empty());
-        let ends = [
-            changed().min_by_key(|(storage_key, _)| *storage_key),
-            changed().max_by_key(|(storage_key, _)| *storage_key),
-        ];
-        let ends =
-            ends.into_iter().flatten().map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
-        let mut ends: Vec<(Bytes, Rows)> = ends.collect();
-        let codec = Arc::clone(&published.codec);
-        let mut stored = published.result.stored_range(&[], &[u8::MAX]);
-        drop(guard);
+    let changed = || published.result.changed().filter(|(_, rows)| !rows.is_empty());
+    let ends =
+        [changed().min_by_key(|(storage_key, _)| *storage_key), changed().max_by_key(|(storage_key, _)| *storage_key)];
+    let ends =
+        ends.into_iter().flatten().map(|(storage_key, rows)| (Bytes::copy_from_slice(storage_key), rows.clone()));
+    let mut ends: Vec<(Bytes, Rows)> = ends.collect();
+    let codec = Arc::clone(&published.codec);
+    let mut stored = published.result.stored_range(&[], &[u8::MAX]);
+    drop(guard);
 
-        ends.extend([stored.next(), stored.next_back()].into_iter().flatten().flatten());
-        ends.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-        let rows = codec.decode([&ends.first()?.1.first()?.0[..], &ends.last()?.1.first()?.0[..]]).ok()?;
-        let value = |row| ScalarValue::try_from_array(rows.column(column), row).ok().filter(|value| !value.is_null());
-        Some([value(0)?, value(1)?])
-    }
+    ends.extend([stored.next(), stored.next_back()].into_iter().flatten().flatten());
+    ends.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+    let rows = codec.decode([&ends.first()?.1.first()?.0[..], &ends.last()?.1.first()?.0[..]]).ok()?;
+    let value = |row| ScalarValue::try_from_array(rows.column(column), row).ok().filter(|value| !value.is_null());
+    Some([value(0)?, value(1)?])
 }
 
 /// Lists the ranges with their chunks, and divides those without usable chunks at `keys`. The caller must hold the lock
@@ -385,7 +370,7 @@ impl RangeRows {
             let codec = Arc::clone(&self.codec);
             let at = self.at;
             let checked = batches.map(move |rows| {
-                view.check_scan_is_valid(&codec, at).and(rows.map_err(|error| view.unreadable(error)))
+                check_scan_is_valid(&view, &codec, at).and(rows.map_err(|error| view.unreadable(error)))
             });
             Box::new(checked) as RowBatches
         })
@@ -430,17 +415,16 @@ impl RangeRows {
         Ok(Box::new(snapshot.project(columns.to_vec())))
     }
 
-    fn open_store(&self) -> Result<Snapshot, SnapshotError> {
-        let view = &self.view;
+    fn open_store(&self) -> Result<SnapshotRows, SnapshotError> {
         let bounds = std::slice::from_ref(&self.bounds);
-        let published = &*view.state_to_read(self.at)?;
-        if !published.allows_scan(&self.codec) {
-            return Err(view.changed_during_scan());
+        let snapshot = Snapshot::at(&self.view, self.at)?;
+        if !snapshot.state.allows_scan(&self.codec) {
+            return Err(snapshot.unreadable(CHANGED_DURING_SCAN));
         }
 
-        let entries = open_ranges(&published.result, bounds).remove(0);
-        let later = view.weights_after_by_range(published, self.at, bounds)?.remove(0);
-        Ok(Snapshot::of_entries(view, published, self.at, entries, later))
+        let entries = open_ranges(&snapshot.state.result, bounds).remove(0);
+        let later = snapshot.weights_after_by_range(bounds)?.remove(0);
+        Ok(SnapshotRows::of_entries(&snapshot, entries, later))
     }
 
     fn cached(&self) -> Option<&CachedRows> {
@@ -479,10 +463,10 @@ impl Part for QueryPart {
         let mut statistics = ColumnStatistics::new_unknown();
         let Some(key) = view.key.as_deref().filter(|key| key.first() == Some(&column)) else { return statistics };
 
-        if let Some(published) = view.recent_state().filter(|_| key.len() == 1) {
+        if let Some(published) = view.states.recent().filter(|_| key.len() == 1) {
             statistics.distinct_count = Precision::Inexact(published.result.count() as usize);
         }
-        if let Some([min, max]) = view.values_at_ends(column) {
+        if let Some([min, max]) = values_at_ends(view, column) {
             statistics.min_value = Precision::Inexact(min);
             statistics.max_value = Precision::Inexact(max);
         }

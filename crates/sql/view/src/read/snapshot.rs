@@ -1,16 +1,15 @@
-//! Reads the rows of a table or view at one LSN, either all of them (`snapshot`) or those of some keys (`lookup`).
+//! `Snapshot`: one table or view at one LSN. It returns all rows (`rows`), those of some keys (`get`), those of a range
+//! (`index_range.rs`), or the parts of a parallel scan (`scan.rs`).
 //!
 //! A relation stores only its latest rows, and a `window` of its recent changes. But a query needs all its relations at
 //! the same LSN, and some have advanced further. So a read first adds up the changes after its LSN for each row
 //! (`weights_after`). It subtracts them from the latest rows, and finally adds the rows that were deleted since. For
-//! example, if the latest rows are `a, c` and the later changes are `-b, +c`, the result is `a, b`.
+//! example, if the latest rows are `a, c` and the later changes are `-b, +c`, the result is `a, b`. A *pin* (`pins.rs`)
+//! keeps those changes between two reads.
 //!
-//! A `Snapshot` copies the rows that are in memory, and takes a snapshot of the key-value store for the rest. It
-//! therefore needs the lock of the relation only while it is created. In both places, a row is under its *storage key*,
-//! which is its encoded key, or the whole row if the relation has no key.
-//!
-//! The methods belong to `SharedView`, in whose lock `published` the job of a relation publishes its rows. Queries
-//! reach them through `ViewHandle`.
+//! A snapshot holds the lock of the state, so it lives only for one read. `SnapshotRows` copies the rows that are in
+//! memory, and takes a snapshot of the key-value store for the rest, so it needs no lock. In both places, a row is under
+//! its *storage key*, which is its encoded key, or the whole row if the relation has no key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,17 +22,27 @@ use daybook_kv::TablesError;
 use daybook_types::Lsn;
 use hashbrown::{HashMap, HashSet};
 
-use crate::history::{Change, Piece};
-use crate::relation::shared::{SharedView, Stop};
-use crate::state::published::Published;
+use crate::history::Piece;
+use crate::relation::states::StateGuard;
+use crate::relation::{Stop, StoredRelation};
+use crate::state::State;
 use crate::state::result::Rows;
 use crate::store::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
 use crate::types::error::SnapshotError;
 use crate::types::run_error::RunError;
 
+pub(super) const CHANGED_DURING_SCAN: &str = "it was altered or erased during the scan; try again";
+
+pub(crate) struct Snapshot<'a> {
+    pub(super) relation: &'a Arc<StoredRelation>,
+    /// It has the rows of `lsn`, or of a later one.
+    pub(super) state: StateGuard<'a>,
+    pub(super) lsn: Lsn,
+}
+
 /// The rows of a relation at one LSN, as unordered batches. Blocks while reading from disk.
-pub struct Snapshot {
-    view: Arc<SharedView>,
+pub struct SnapshotRows {
+    view: Arc<StoredRelation>,
     codec: Arc<RowCodec>,
     pub lsn: Lsn,
     rows: PendingRows,
@@ -56,138 +65,123 @@ struct PendingRows {
 /// Storage keys with their rows.
 pub(crate) type Entries = Box<dyn Iterator<Item = Result<(bytes::Bytes, Rows), TablesError>> + Send>;
 
-impl SharedView {
-    /// As of `at`, or as of now.
-    pub(crate) fn snapshot(self: &Arc<Self>, at: Option<Lsn>) -> Result<Snapshot, SnapshotError> {
-        let published = self.published.read();
-        let at = at.or_else(|| Some(published.as_ref()?.lsn)).unwrap_or_default();
-        self.snapshot_of(self.readable(published.as_ref(), at)?, at)
+impl<'a> Snapshot<'a> {
+    /// For a query. It reads a frozen state instead of waiting for a large step.
+    pub fn at(relation: &'a Arc<StoredRelation>, lsn: Lsn) -> Result<Self, SnapshotError> {
+        Ok(Self::new(relation, relation.state_to_read(lsn)?, lsn))
     }
 
-    /// `published` must be readable at `at`.
-    pub(crate) fn snapshot_of(self: &Arc<Self>, published: &Published, at: Lsn) -> Result<Snapshot, SnapshotError> {
-        Ok(self.snapshot_without(published, at, self.weights_after(published, at, &|_| true)?))
+    /// Reads only the current state, at `lsn`.
+    pub fn of_current_state(relation: &'a Arc<StoredRelation>, lsn: Lsn) -> Result<Self, SnapshotError> {
+        let state = relation.states.read().ok_or_else(|| relation.refusal(lsn))?;
+        relation.readable(Some(&state), lsn)?;
+        Ok(Self::new(relation, state, lsn))
     }
 
-    /// The rows of a view at an LSN before its window, from which a reader holds the changes. Only other views may read
+    /// At the LSN that the relation has reached, which must not be before `lsn_min`.
+    pub fn latest(relation: &'a Arc<StoredRelation>, lsn_min: Lsn) -> Result<Self, SnapshotError> {
+        let earliest = Self::of_current_state(relation, lsn_min)?;
+        Ok(Self { lsn: earliest.state.lsn, ..earliest })
+    }
+
+    fn new(relation: &'a Arc<StoredRelation>, state: StateGuard<'a>, lsn: Lsn) -> Self {
+        assert!(state.is_exact && lsn <= state.lsn, "a reader sees all changes of a step or none");
+        Self { relation, state, lsn }
+    }
+
+    pub fn rows(&self) -> Result<SnapshotRows, SnapshotError> {
+        Ok(SnapshotRows::of_state(self.relation, &self.state, self.lsn, self.weights_after(&|_| true)?))
+    }
+
+    /// Like [`Self::rows`], at an LSN before the window from which a reader holds the changes. Only other views may read
     /// there. The held changes of a table can lack the values of a column, so they cannot be undone.
-    pub(crate) fn held_snapshot(self: &Arc<Self>, at: Lsn) -> Option<Snapshot> {
-        let guard = self.published.read();
-        let published = self.readable(guard.as_ref().filter(|_| !self.is_table), at).ok()?;
-        let later = Vec::from_iter(published.window.pieces_after(at).ok()?);
-        let weights = published.window.weights_of(later.iter(), (&published.codec, &published.held), &|_| true);
-        Some(self.snapshot_without(published, at, weights.ok()?))
+    pub fn held_rows(&self) -> Option<SnapshotRows> {
+        let State { window, codec, held, .. } = &*self.state;
+        let later = Vec::from_iter(window.pieces_after(self.lsn).ok().filter(|_| !self.relation.is_table)?);
+        let weights = window.weights_of(later.iter(), (codec, held), &|_| true).ok()?;
+        Some(SnapshotRows::of_state(self.relation, &self.state, self.lsn, weights))
     }
 
-    fn snapshot_without(self: &Arc<Self>, published: &Published, at: Lsn, later: HashMap<Box<[u8]>, i64>) -> Snapshot {
-        let mut pending = PendingRows { later, ..PendingRows::new() };
-        let mut in_memory = HashSet::new();
-        let rest = published.result.stored_rest();
-        published.result.for_each_in_memory(|storage_key, rows| {
-            rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
-            if rest.is_some() {
-                in_memory.insert(storage_key.into());
-            }
-        });
-        pending.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
-        Snapshot { view: Arc::clone(self), codec: Arc::clone(&published.codec), lsn: at, rows: pending }
-    }
+    /// The rows with this key. `None` if the relation has no key with that number of columns.
+    pub fn get(&self, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+        let State { codec, result, .. } = &*self.state;
+        let Some(storage_key) = self.storage_key(key)? else { return Ok(None) };
+        let mut pending =
+            PendingRows { later: self.weights_after(&|other| other == storage_key)?, ..PendingRows::new() };
+        let rows = result.get(&storage_key).map_err(|error| self.unreadable(error))?;
 
-    pub(crate) fn lookup(&self, at: Lsn, key: &[ScalarValue]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
-        let published = &*self.state_to_read(at)?;
-        let Some(storage_key) = self.storage_key(&published.codec, key)? else { return Ok(None) };
-        let mut pending = PendingRows {
-            later: self.weights_after(published, at, &|other| other == storage_key)?,
-            ..PendingRows::new()
-        };
-        let rows = published.result.get(&storage_key).map_err(|error| self.unreadable(error))?;
-        // This is a shortcut for the usual case: one row that has not changed since `at`.
+        // This is a shortcut for the usual case: one row that has not changed since the LSN.
         if let ([(row, 1)], true) = (&rows[..], pending.later.is_empty()) {
-            return Ok(Some(vec![published.codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
+            return Ok(Some(vec![codec.decode([&**row]).map_err(|error| self.unreadable(error))?]));
         }
         rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
-        let batches = pending.batches(&published.codec).collect::<Result<Vec<_>, _>>();
-        batches.map(Some).map_err(|error| self.unreadable(error))
+        pending.batches(codec).collect::<Result<_, _>>().map(Some).map_err(|error| self.unreadable(error))
     }
 
-    /// Like [`Self::lookup`] for many keys, with one array for each column of the key.
-    pub(crate) fn lookup_keys(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
-        let published = &*self.state_to_read(at)?;
-        let storage_keys = published.codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
+    /// Like [`Self::get`] for many keys, with one array for each column of the key.
+    pub fn get_all(&self, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
+        let State { codec, result, .. } = &*self.state;
+        let storage_keys = codec.storage_keys_of(keys).ok_or_else(|| self.unreadable("it has no key"))?;
         let storage_keys = BTreeSet::from_iter(storage_keys.map_err(|error| self.unreadable(error))?);
 
-        let mut pending = PendingRows {
-            later: self.weights_after(published, at, &|storage_key| storage_keys.contains(storage_key))?,
-            ..PendingRows::new()
-        };
+        let later = self.weights_after(&|storage_key| storage_keys.contains(storage_key))?;
+        let mut pending = PendingRows { later, ..PendingRows::new() };
         for storage_key in &storage_keys {
-            let rows = published.result.get(storage_key).map_err(|error| self.unreadable(error))?;
+            let rows = result.get(storage_key).map_err(|error| self.unreadable(error))?;
             rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
         }
-        pending.batches(&published.codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
+        pending.batches(codec).collect::<Result<_, _>>().map_err(|error| self.unreadable(error))
     }
 
-    pub(crate) fn readable<'a>(
+    /// Each row's change in multiplicity after the LSN, for the storage keys that `is_wanted` accepts.
+    pub(super) fn weights_after(
         &self,
-        published: Option<&'a Published>,
-        at: Lsn,
-    ) -> Result<&'a Published, SnapshotError> {
-        match published {
-            Some(published) if published.is_readable(&self.shard) && at <= published.lsn && !self.is_stopped() => {
-                Ok(published)
-            }
-            _ => Err(self.refusal(at)),
-        }
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
+        let State { window, codec, held, .. } = &*self.state;
+        window.weights_of(self.later_changes()?, (codec, held), is_wanted).map_err(|error| self.unreadable(error))
     }
 
-    /// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes
-    /// the job that maintains the table (`Stop::Close`), and the scan continues with its snapshot of the store.
-    pub(crate) fn check_scan_is_valid(&self, codec: &Arc<RowCodec>, at: Lsn) -> Result<(), SnapshotError> {
-        self.registration.note_scan();
-        if !self.is_table || self.recent_state().is_some_and(|published| published.allows_scan(codec)) {
-            return Ok(());
-        }
-
-        let erasures = self.shard.erasures();
-        let is_erased = self.status.details().names.keys().any(|topic| erasures.last_of(*topic) > at);
-        if self.requests.stop() == Stop::Close && !is_erased { Ok(()) } else { Err(self.changed_during_scan()) }
+    pub(super) fn later_changes(&self) -> Result<impl Iterator<Item = &Piece>, SnapshotError> {
+        self.state.window.after(self.lsn).map_err(|gap| self.relation.history_gap_error(self.lsn, gap))
     }
 
-    pub(crate) fn changed_during_scan(&self) -> SnapshotError {
-        self.unreadable("it was altered or erased during the scan; try again")
+    pub(super) fn unreadable(&self, cause: impl ToString) -> SnapshotError {
+        self.relation.unreadable(cause)
     }
 
-    pub(crate) fn storage_key(&self, codec: &RowCodec, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
+    fn storage_key(&self, key: &[ScalarValue]) -> Result<Option<Vec<u8>>, SnapshotError> {
+        let codec = &self.state.codec;
         let Some(columns) = codec.key_columns().filter(|columns| columns.len() == key.len()) else { return Ok(None) };
         let values = columns.iter().zip(key).map(|(column, value)| {
             let wanted = codec.schema().field(*column).data_type();
             if value.data_type() == *wanted { value.to_array() } else { value.cast_to(wanted)?.to_array() }
         });
         let values = values.collect::<Result<Vec<ArrayRef>, _>>().map_err(|error| self.unreadable(error))?;
+
         let storage_keys = codec.storage_keys_of(&values).transpose().map_err(|error| self.unreadable(error))?;
         Ok(storage_keys.and_then(|mut storage_keys| storage_keys.pop()))
     }
+}
 
-    /// The rows of a change that the window of `published` has.
-    pub(crate) fn load_recent_change(
-        &self,
-        published: &Published,
-        piece: &Piece,
-    ) -> Result<Arc<Change>, SnapshotError> {
-        let change = published.window.load(piece, &published.held).map_err(|error| self.unreadable(error))?;
-        change.ok_or_else(|| self.unreadable("a retained change is missing in its store"))
+/// Fails if a table was erased or written again since a scan at `at` began with `codec`. A migration only closes the job
+/// that maintains the table (`Stop::Close`), and the scan continues with its snapshot of the store.
+pub(super) fn check_scan_is_valid(
+    relation: &StoredRelation,
+    codec: &Arc<RowCodec>,
+    at: Lsn,
+) -> Result<(), SnapshotError> {
+    relation.registration.note_scan();
+    if !relation.is_table || relation.states.recent().is_some_and(|published| published.allows_scan(codec)) {
+        return Ok(());
     }
 
-    /// Each row's change in multiplicity after `at`, for the storage keys that `is_wanted` accepts.
-    pub(crate) fn weights_after(
-        &self,
-        published: &Published,
-        at: Lsn,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<HashMap<Box<[u8]>, i64>, SnapshotError> {
-        let later = published.window.after(at).map_err(|gap| self.history_gap_error(at, gap))?;
-        let weights = published.window.weights_of(later, (&published.codec, &published.held), is_wanted);
-        weights.map_err(|error| self.unreadable(error))
+    let erasures = relation.shard.erasures();
+    let is_erased = relation.status.details().names.keys().any(|topic| erasures.last_of(*topic) > at);
+    if relation.requests.stop() == Stop::Close && !is_erased {
+        Ok(())
+    } else {
+        Err(relation.unreadable(CHANGED_DURING_SCAN))
     }
 }
 
@@ -201,17 +195,32 @@ pub(crate) fn stored_rows(
     rows.batches(codec).map(|rows| rows.map_err(|error| RunError::Blocked(error.to_string())))
 }
 
-impl Snapshot {
-    /// The rows of `entries` without the `later` changes.
-    pub(crate) fn of_entries(
-        view: &Arc<SharedView>,
-        published: &Published,
+impl SnapshotRows {
+    /// The rows of `state` without the `later` changes.
+    pub(crate) fn of_state(
+        view: &Arc<StoredRelation>,
+        state: &State,
         lsn: Lsn,
-        entries: Entries,
         later: HashMap<Box<[u8]>, i64>,
     ) -> Self {
+        let mut pending = PendingRows { later, ..PendingRows::new() };
+        let mut in_memory = HashSet::new();
+        let rest = state.result.stored_rest();
+        state.result.for_each_in_memory(|storage_key, rows| {
+            rows.iter().for_each(|(row, weight)| pending.push(row, *weight));
+            if rest.is_some() {
+                in_memory.insert(storage_key.into());
+            }
+        });
+
+        pending.rest = rest.map(|rest| (Box::new(rest) as Entries, in_memory));
+        Self { view: Arc::clone(view), codec: Arc::clone(&state.codec), lsn, rows: pending }
+    }
+
+    /// The rows of `entries` without the `later` changes.
+    pub(super) fn of_entries(snapshot: &Snapshot<'_>, entries: Entries, later: HashMap<Box<[u8]>, i64>) -> Self {
         let rows = PendingRows { rest: Some((entries, HashSet::new())), later, ..PendingRows::new() };
-        Self { view: Arc::clone(view), codec: Arc::clone(&published.codec), lsn, rows }
+        Self { view: Arc::clone(snapshot.relation), codec: Arc::clone(&snapshot.state.codec), lsn: snapshot.lsn, rows }
     }
 
     /// The same rows with only these columns.
@@ -226,12 +235,12 @@ impl Snapshot {
     }
 }
 
-impl Iterator for Snapshot {
+impl Iterator for SnapshotRows {
     type Item = Result<RecordBatch, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rows.rest.is_some()
-            && let Err(error) = self.view.check_scan_is_valid(&self.codec, self.lsn)
+            && let Err(error) = check_scan_is_valid(&self.view, &self.codec, self.lsn)
         {
             self.rows = PendingRows::new();
             return Some(Err(error));

@@ -5,7 +5,7 @@
 //! (`docs/formats/pages.md`). It is read from a snapshot, so the relation continues meanwhile.
 //!
 //! A *checkpoint* is the last consistent state that a relation has written to its key-value store (`Tables`). Each
-//! entry of a dump has a *section*, which begins with the name of the relation's directory. `SharedView` (`shared.rs`)
+//! entry of a dump has a *section*, which begins with the name of the relation's directory. `StoredRelation` (`relation.rs`)
 //! is what the job of one table or view shares with its readers. Its `published` has the open store, or `None` if the
 //! relation is not running. In its status, `stored_offsets` has the first offset of each partition that the checkpoint
 //! lacks. A directory with the extension `REPLACED` exists while one store is being exchanged for another.
@@ -21,7 +21,7 @@ use daybook_types::PartitionId;
 use daybook_types::codec::DecodeError;
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::store::checkpoint::{META, POSITION};
 use crate::store::state_dir::{REPLACED, has_checkpoint, mark_checkpointed, state_name};
 
@@ -43,7 +43,7 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
 
     if view.wait(view.shared.shard.applied(), WAIT_MAX).await.is_ok() {
         let _ = tokio::time::timeout(WAIT_MAX, view.checkpoint_and_wait()).await;
-    } else if view.shared.lacks_state_of_others(&state_name(&dir)) {
+    } else if lacks_state_of_others(&view.shared, &state_name(&dir)) {
         return Err(format!(
             "this member does not have {} \"{}\" yet, and the log no longer has all its input; try again later, or \
              use another member",
@@ -53,7 +53,7 @@ pub(crate) async fn dump(view: ViewHandle, dir: PathBuf) -> Result<DumpPages, St
     }
     let export = move || -> Result<DumpPages, TablesError> {
         // A snapshot stays readable if a migration closes the store, and does not keep the next run from opening it.
-        let running = view.shared.published.read().as_ref().map(|published| published.tables.snapshot());
+        let running = view.shared.states.read().as_deref().map(|published| published.tables.snapshot());
         // A stalled view is included, or its copy would be rebuilt from incomplete input without an error.
         let snapshot = match running {
             Some(snapshot) => snapshot,
@@ -116,28 +116,26 @@ fn directory_name(section: &[u8]) -> Option<&str> {
     (is_safe && !name.is_empty()).then_some(name)
 }
 
-impl SharedView {
-    /// Whether the log has lost records after its checkpoint, and another member has a readable state with the name `state`.
-    fn lacks_state_of_others(&self, state: &str) -> bool {
-        let this_node = self.shard.node();
-        let reports = self.shard.member_reports();
-        let others = reports.iter().filter(|(node, report)| **node != this_node && report.in_sync);
-        if !others.filter_map(|(_, report)| report.views.get(state)).any(|view| view.is_live) {
-            return false;
-        }
-
-        let about = self.status.details();
-        let topics = about.topics.clone();
-        let stored = about.stored_offsets.clone();
-        let has_lost_input = about.report.has_lost_input;
-        drop(about);
-
-        let catalog = self.shard.catalog();
-        let is_trimmed = |id: PartitionId| {
-            let first_needed = stored.get(&id).copied().unwrap_or_default();
-            self.shard.partition(id).is_some_and(|ends| ends.start_offset > first_needed)
-        };
-        let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
-        has_lost_input || topics.flat_map(|topic| topic.partition_ids()).any(is_trimmed)
+/// Whether the log has lost records after its checkpoint, and another member has a readable state with the name `state`.
+fn lacks_state_of_others(relation: &StoredRelation, state: &str) -> bool {
+    let this_node = relation.shard.node();
+    let reports = relation.shard.member_reports();
+    let others = reports.iter().filter(|(node, report)| **node != this_node && report.in_sync);
+    if !others.filter_map(|(_, report)| report.views.get(state)).any(|view| view.is_live) {
+        return false;
     }
+
+    let about = relation.status.details();
+    let topics = about.topics.clone();
+    let stored = about.stored_offsets.clone();
+    let has_lost_input = about.report.has_lost_input;
+    drop(about);
+
+    let catalog = relation.shard.catalog();
+    let is_trimmed = |id: PartitionId| {
+        let first_needed = stored.get(&id).copied().unwrap_or_default();
+        relation.shard.partition(id).is_some_and(|ends| ends.start_offset > first_needed)
+    };
+    let topics = topics.iter().filter_map(|id| catalog.topic_by_id(*id));
+    has_lost_input || topics.flat_map(|topic| topic.partition_ids()).any(is_trimmed)
 }

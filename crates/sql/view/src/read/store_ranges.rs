@@ -11,13 +11,10 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use daybook_types::Lsn;
 
-use crate::read::snapshot::Entries;
-use crate::relation::shared::SharedView;
+use crate::read::snapshot::{Entries, Snapshot};
 use crate::state::chunks::change_log::LaterChanges;
 use crate::state::chunks::ranges::KeyBounds;
-use crate::state::published::Published;
 use crate::state::result::{ResultRows, Rows};
 use crate::types::error::SnapshotError;
 
@@ -50,18 +47,14 @@ pub(crate) fn keys_between(first: &[u8], last: &[u8], count: usize) -> Vec<Bytes
     (1..count as u64).filter(|_| distance > 0).map(key).collect()
 }
 
-impl SharedView {
-    /// For each of `ranges`, by how much the count of each row has changed after `at`. A scan subtracts this from the
-    /// latest rows to get those at `at`.
-    pub(crate) fn weights_after_by_range(
-        &self,
-        published: &Published,
-        at: Lsn,
-        ranges: &[KeyBounds],
-    ) -> Result<Vec<LaterChanges>, SnapshotError> {
+impl Snapshot<'_> {
+    /// For each of `ranges`, by how much the count of each row has changed after the LSN. A scan subtracts this from the
+    /// latest rows.
+    pub(crate) fn weights_after_by_range(&self, ranges: &[KeyBounds]) -> Result<Vec<LaterChanges>, SnapshotError> {
         let mut later = vec![LaterChanges::new(); ranges.len()];
-        for piece in published.window.after(at).map_err(|gap| self.history_gap_error(at, gap))? {
-            let change = self.load_recent_change(published, piece)?;
+        let published = &*self.state;
+        for piece in self.later_changes()? {
+            let change = self.relation.load_recent_change(published, piece)?;
             let rows = published.window.encoded(&change, &published.codec).map_err(|error| self.unreadable(error))?;
             for (index, weight) in change.batch.weights.iter().enumerate() {
                 if let Some(range) = range_of(ranges, &rows.storage_key(index)) {

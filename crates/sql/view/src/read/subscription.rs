@@ -52,11 +52,11 @@ use self::selected_rows::SelectedRows;
 use crate::history::{Change, HistoryGap};
 use crate::read::handle::ViewHandle;
 use crate::read::needed_rows::NeededRows;
-use crate::read::snapshot::Snapshot;
+use crate::read::snapshot::{Snapshot, SnapshotRows};
+use crate::relation::StoredRelation;
 use crate::relation::cursor::{Cursor, Obstacle, Reader};
 use crate::relation::selection::RowSelection;
-use crate::relation::shared::SharedView;
-use crate::state::published::Published;
+use crate::state::State;
 use crate::types::error::{SnapshotError, SubscriptionError};
 
 /// Changes that are taken from the window at once.
@@ -66,7 +66,7 @@ const TAKEN_BYTES_MAX: usize = 64 * 1024;
 
 /// Follows one view or table.
 pub struct Subscription {
-    view: Arc<SharedView>,
+    view: Arc<StoredRelation>,
     /// The columns at its start. After a migration, those that it does not read are NULL.
     schema: SchemaRef,
     continuation: Option<Box<Continuation>>,
@@ -128,9 +128,9 @@ impl ViewHandle {
 
     /// Whether the changes after `from` are retained, and are those of at most `steps_max` steps.
     pub fn has_changes_after(&self, from: Lsn, steps_max: usize) -> bool {
-        let published = self.shared.published.read();
+        let published = self.shared.states.read();
         let later = published
-            .as_ref()
+            .as_deref()
             .filter(|published| published.window.erased_at <= from)
             .and_then(|published| published.window.after(from).ok());
         later.is_some_and(|mut later| later.nth(steps_max).is_none())
@@ -143,7 +143,7 @@ impl ViewHandle {
 
         let mut seen = self.shared.lsn.subscribe();
         loop {
-            let readable = self.shared.readable(self.shared.published.read().as_ref(), lsn).map(drop);
+            let readable = self.shared.readable(self.shared.states.read().as_deref(), lsn).map(drop);
             if !matches!(readable, Err(SnapshotError::NotYet { .. })) || seen.changed().await.is_err() {
                 return readable;
             }
@@ -157,8 +157,8 @@ impl ViewHandle {
     }
 
     /// The rows as of now, and the changes after that.
-    pub fn snapshot_and_subscribe(&self) -> Result<(Snapshot, Subscription), SnapshotError> {
-        let mut snapshot = self.shared.snapshot(None)?;
+    pub fn snapshot_and_subscribe(&self) -> Result<(SnapshotRows, Subscription), SnapshotError> {
+        let mut snapshot = Snapshot::latest(&self.shared, Lsn(0))?.rows()?;
         self.needed.check(&self.shared, snapshot.lsn, None)?;
         if snapshot.lsn < self.shared.named_since() {
             snapshot = self.scan(snapshot.lsn)?;
@@ -171,11 +171,11 @@ impl ViewHandle {
 
 impl Subscription {
     /// Starts after `from`.
-    pub(crate) fn new(view: Arc<SharedView>, from: Lsn, reader: Reader) -> Self {
+    pub(crate) fn new(view: Arc<StoredRelation>, from: Lsn, reader: Reader) -> Self {
         let lsn = view.lsn.subscribe();
         let columns = Vec::from_iter(0..view.schema.fields().len());
         let mut cursor = Cursor::new(reader, None);
-        if let Some(published) = view.published.read().as_ref().filter(|published| published.is_exact) {
+        if let Some(published) = view.states.read().as_deref().filter(|published| published.is_exact) {
             cursor.follow(published, &columns);
         }
 
@@ -231,9 +231,9 @@ impl Subscription {
 
     /// The end of the step that has skipped `lsn`, or else `lsn` itself.
     pub fn end_of_step(&self, lsn: Lsn) -> Lsn {
-        let published = self.view.published.read();
+        let published = self.view.states.read();
         let gap = published
-            .as_ref()
+            .as_deref()
             .filter(|published| published.is_exact)
             .and_then(|published| published.window.pieces_after(lsn).err());
         match gap {
@@ -268,8 +268,8 @@ impl Subscription {
 
     /// Fails if the relation no longer has the rows that were read from it, for example after an erasure.
     pub fn check_history(&self) -> Result<(), SubscriptionError> {
-        let guard = self.view.published.read();
-        let Some(published) = guard.as_ref().filter(|published| published.is_exact) else { return Ok(()) };
+        let guard = self.view.states.read();
+        let Some(published) = guard.as_deref().filter(|published| published.is_exact) else { return Ok(()) };
         match self.cursor.is_current(&self.view, published, &self.columns, self.at) {
             Ok(_) | Err(Obstacle::Pending) => Ok(()),
             Err(Obstacle::Gap(_)) => Err(self.fell_behind(published.lsn)),
@@ -328,11 +328,11 @@ impl Subscription {
     /// Fetches new changes: first those that the router has selected, and then later ones from the window.
     fn take(&mut self) -> Result<Taken, SubscriptionError> {
         let view = Arc::clone(&self.view);
-        let guard = view.published.read();
+        let guard = view.states.read();
         if view.is_stopped() {
             return Err(self.view().lost_column().unwrap_or_else(|| view.refusal(self.at).into()));
         }
-        let Some(published) = guard.as_ref().filter(|published| published.is_readable(&view.shard)) else {
+        let Some(published) = guard.as_deref().filter(|published| published.is_readable(&view.shard)) else {
             drop(guard);
             return self.check_topic().map(|()| Taken::Nothing);
         };
@@ -402,7 +402,7 @@ impl Subscription {
         Ok(())
     }
 
-    fn take_from_window(&mut self, published: &Published) -> Result<Taken, SubscriptionError> {
+    fn take_from_window(&mut self, published: &State) -> Result<Taken, SubscriptionError> {
         let after = published.window.after(self.at).map_err(|gap| match gap {
             HistoryGap::Before { oldest } => self.fell_behind(oldest),
             HistoryGap::Skipped { after, .. } => self.fell_behind(after),

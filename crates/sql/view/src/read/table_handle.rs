@@ -13,7 +13,8 @@ use daybook_table::{FoundKeys, RecordCounts};
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::read::snapshot::Snapshot;
+use crate::relation::StoredRelation;
 use crate::types::error::SnapshotError;
 use crate::types::status::ViewState;
 
@@ -42,7 +43,7 @@ impl TableHandle {
     /// Waits until the table has reached `lsn`, which must be applied. A table that is being built is awaited without a
     /// limit, because reading its topic instead would take as long.
     pub async fn reach(&self, lsn: Lsn) -> Result<(), SnapshotError> {
-        self.wait(lsn, |shared| shared.readable(shared.current_state().as_deref(), lsn).map(drop)).await
+        self.wait(lsn, |shared| shared.readable(shared.states.current().as_deref(), lsn).map(drop)).await
     }
 
     /// Like [`Self::reach`], for a caller that only scans or looks up the rows at `lsn`. It does not wait for a later
@@ -54,7 +55,7 @@ impl TableHandle {
     async fn wait(
         &self,
         lsn: Lsn,
-        check: impl Fn(&SharedView) -> Result<(), SnapshotError>,
+        check: impl Fn(&StoredRelation) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
         let shared = &*self.rows.shared;
         shared.stop_at(lsn);
@@ -104,7 +105,7 @@ impl TableHandle {
 
     /// The rows at exactly `at` that have one of these primary keys. `keys` has one array for each of its columns.
     pub fn lookup(&self, at: Lsn, keys: &[ArrayRef]) -> Result<Vec<RecordBatch>, SnapshotError> {
-        let rows = self.rows.shared.lookup_keys(at, keys)?;
+        let rows = Snapshot::at(&self.rows.shared, at)?.get_all(keys)?;
         self.rows.needed.check(&self.rows.shared, at, None).map(|()| rows)
     }
 
@@ -116,8 +117,8 @@ impl TableHandle {
     /// The numbers of the records that are not in the rows, such as invalid ones. The second value counts the rows that
     /// are superseded by a record with the same key in another partition.
     pub fn counts(&self) -> (RecordCounts, u64) {
-        let published = self.rows.shared.recent_state();
-        let table = published.as_ref().and_then(|published| published.table.as_ref());
+        let published = self.rows.shared.states.recent();
+        let table = published.as_deref().and_then(|published| published.table.as_ref());
         table.map(|table| (table.counts.clone(), table.superseded)).unwrap_or_default()
     }
 
@@ -125,9 +126,9 @@ impl TableHandle {
     /// the caller must wait with [`Self::reach`]. Blocks.
     pub fn find(&self, keys: &[Bytes]) -> Result<Option<FoundKeys>, SnapshotError> {
         let shared = &self.rows.shared;
-        let published = shared.published.read();
+        let published = shared.states.read();
         let published =
-            published.as_ref().filter(|published| !shared.is_stopped() && !published.awaits_erasure(&shared.shard));
+            published.as_deref().filter(|published| !shared.is_stopped() && !published.awaits_erasure(&shared.shard));
         let Some(table) =
             published.filter(|published| published.lsn > Lsn(0)).and_then(|published| published.table.as_ref())
         else {

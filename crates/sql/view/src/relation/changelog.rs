@@ -5,10 +5,6 @@
 //! the view, and the position of the changelog is stored in a header of its records.
 //!
 //! This file derives that definition, checks and creates the topic, and recognizes the records of a changelog.
-//!
-//! It also extends `SharedView` (`shared.rs`), which is what a running view shares with its readers. While this member
-//! writes the changelog, `holders.changelog()` has its progress, and the view keeps the changes that are not written
-//! yet. `shard.fenced(term)` gives a client whose proposals count only in that term of the leader.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +20,7 @@ use daybook_text::{Scope, parse_identifiers};
 use daybook_types::{Lsn, PartitionIndex, TopicId, TopicName};
 use uuid::Uuid;
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::types::owner_check::OwnerVerdict;
 
 /// The header on every record of a changelog. Its value is an LSN at which the record is valid.
@@ -96,27 +92,17 @@ pub async fn create_output_topic(
     })
 }
 
-impl SharedView {
-    /// Creates the topic if this member is the leader, and the owner of the view has the rights. Call it before the
-    /// view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
-    pub async fn create_changelog_topic(&self, (topic, partitions): &(String, i32)) {
-        let leadership = self.shard.leads().filter(|_| self.shard.catalog().topic(topic).is_none());
-        let Some((leadership, name)) = leadership.zip(TopicName::new(topic).ok()) else { return };
+/// Creates the topic if this member is the leader, and the owner of the view has the rights. Call it before the
+/// view opens, so that the topic exists once the view is readable. After a failure, the sink creates it.
+pub(crate) async fn create_changelog_topic(view: &StoredRelation, (topic, partitions): &(String, i32)) {
+    let leadership = view.shard.leads().filter(|_| view.shard.catalog().topic(topic).is_none());
+    let Some((leadership, name)) = leadership.zip(TopicName::new(topic).ok()) else { return };
 
-        let view = self.definitions.current().get(&self.name()).cloned();
-        let view =
-            view.filter(|view| changelog_of(view).is_some_and(|sink| sink.written_topic() == Some(topic.as_str())));
-        if view.is_some_and(|view| self.owner_check.verdict(view.id, &self.shard) == OwnerVerdict::Allowed) {
-            let _ = create_output_topic(&self.shard.fenced(leadership.term), name, *partitions, true).await;
-        }
-    }
-
-    pub fn changelog_hold(&self) -> Option<Lsn> {
-        Some(self.holders.changelog()?.lock().held_after)
-    }
-
-    pub fn changelog_failure(&self) -> Option<String> {
-        self.holders.changelog()?.lock().failure.clone()
+    let defined = view.definitions.current().get(&view.name()).cloned();
+    let defined = defined
+        .filter(|defined| changelog_of(defined).is_some_and(|sink| sink.written_topic() == Some(topic.as_str())));
+    if defined.is_some_and(|defined| view.owner_check.verdict(defined.id, &view.shard) == OwnerVerdict::Allowed) {
+        let _ = create_output_topic(&view.shard.fenced(leadership.term), name, *partitions, true).await;
     }
 }
 

@@ -15,8 +15,8 @@ use daybook_types::Lsn;
 use uuid::Uuid;
 
 use crate::history::{HistoryGap, Inherited, Piece, Switch};
-use crate::relation::shared::SharedView;
-use crate::state::published::Published;
+use crate::relation::StoredRelation;
+use crate::state::State;
 use crate::types::continuity::Need;
 
 /// What one reader follows. The reader stores its LSN itself, together with the effect of the changes.
@@ -78,8 +78,8 @@ impl Cursor {
     /// reader needs: for a sink, its key.
     pub fn changes_after<'p>(
         &self,
-        view: &SharedView,
-        published: &'p Published,
+        view: &StoredRelation,
+        published: &'p State,
         columns: &[usize],
         mut lsn: Lsn,
     ) -> Result<Changes<impl Iterator<Item = Piece> + use<'p>>, Obstacle> {
@@ -101,8 +101,8 @@ impl Cursor {
     /// [`Self::changes_after`], except for changes that are no longer kept.
     pub fn is_current(
         &self,
-        view: &SharedView,
-        published: &Published,
+        view: &StoredRelation,
+        published: &State,
         columns: &[usize],
         lsn: Lsn,
     ) -> Result<bool, Obstacle> {
@@ -110,7 +110,7 @@ impl Cursor {
     }
 
     /// Follows the history that `published` has now.
-    pub fn follow(&mut self, published: &Published, columns: &[usize]) {
+    pub fn follow(&mut self, published: &State, columns: &[usize]) {
         self.history = Some(self.present_history(published, columns));
     }
 
@@ -122,11 +122,11 @@ impl Cursor {
     }
 
     /// The switches that are stored for this reader between `lsn` and the present state, whether it can use them or not.
-    pub fn switches_after(&self, view: &SharedView, lsn: Lsn) -> Vec<Switch> {
+    pub fn switches_after(&self, view: &StoredRelation, lsn: Lsn) -> Vec<Switch> {
         self.reader.switches_after(view, lsn)
     }
 
-    fn path(&self, view: &SharedView, published: &Published, columns: &[usize], lsn: Lsn) -> Result<Path, Obstacle> {
+    fn path(&self, view: &StoredRelation, published: &State, columns: &[usize], lsn: Lsn) -> Result<Path, Obstacle> {
         let present = self.present_history(published, columns);
         let is_sink = self.reader.sink().is_some();
         let is_present = self.history.is_none_or(|history| history == present);
@@ -164,7 +164,7 @@ impl Cursor {
     }
 
     /// A sink looks its rows up, so it is not affected if the changes of a table lack the values of a column.
-    fn present_history(&self, published: &Published, columns: &[usize]) -> u64 {
+    fn present_history(&self, published: &State, columns: &[usize]) -> u64 {
         match self.reader {
             Reader::Sink { .. } => published.history(),
             Reader::View | Reader::Subscription | Reader::Router => published.history_of(columns.iter().copied()),
@@ -178,14 +178,14 @@ impl Reader {
     }
 
     /// See [`Cursor::switches_after`]. The list is empty if the reader may not pass one of them.
-    pub fn switches_after(self, view: &SharedView, lsn: Lsn) -> Vec<Switch> {
+    pub fn switches_after(self, view: &StoredRelation, lsn: Lsn) -> Vec<Switch> {
         let (sink, passes_erasures) = match self {
             Self::Sink { id, passes_erasures } => (Some(id), passes_erasures),
             Self::View | Self::Subscription => (None, false),
             Self::Router => return Vec::new(),
         };
 
-        let switches = view.lineage.path(&view.state, sink, lsn);
+        let switches = view.lineage.path(&view.state_name, sink, lsn);
         let is_erased = |switch: &Switch| switch.subject.has_erased_rows(&view.shard.erasures());
         if !passes_erasures && switches.iter().any(is_erased) { Vec::new() } else { switches }
     }

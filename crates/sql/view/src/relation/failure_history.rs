@@ -14,8 +14,8 @@
 //! more.
 //!
 //! `AffectedRows` describes rows by the values of some columns, and its default describes all rows. `forget_columns`
-//! merges such descriptions by dropping columns from them, until few enough remain. This file also extends `SharedView`
-//! (`shared.rs`), which is what a running relation shares with its readers. Its `status.failures()` locks the
+//! merges such descriptions by dropping columns from them, until few enough remain. This file also extends `StoredRelation`
+//! (`relation.rs`), which is what a running relation shares with its readers. Its `status.failures()` locks the
 //! `FailureHistory`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,12 +23,13 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_connector_statements::recent_errors::RecentError;
 use daybook_dataflow::{AffectedRows, forget_columns, merge_into};
 use daybook_table::{ColumnTags, UnfitColumn, UnfitRows};
 use daybook_types::codec::{Codec, Reader};
-use daybook_types::{ColumnId, Lsn};
+use daybook_types::{ColumnId, Lsn, TimestampMs};
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::state::failing_rows::{FailingRows, malformed};
 use crate::state::table::StoredTable;
 use crate::types::error::SnapshotError;
@@ -206,7 +207,7 @@ impl Periods {
 
 impl Period {
     /// The caller must not hold the lock of the failures of `view`.
-    pub fn error(&self, view: &SharedView) -> SnapshotError {
+    pub fn error(&self, view: &StoredRelation) -> SnapshotError {
         let reason = self.reason.to_string();
         if view.is_table {
             SnapshotError::Unfit { reason }
@@ -221,7 +222,7 @@ impl Period {
     }
 }
 
-impl SharedView {
+impl StoredRelation {
     /// The periods that include any of `lsns`, for a reader of `columns` or of all columns. A caller that has already checked
     /// the first LSN passes `only_new`, and then does not get the current periods that began before it.
     pub fn failure_periods(&self, lsns: RangeInclusive<Lsn>, only_new: bool, columns: Option<&[usize]>) -> Vec<Period> {
@@ -285,5 +286,15 @@ impl SharedView {
             history.own.set(lsn, affected, &reason);
         }
         Ok(())
+    }
+
+    /// Remembers that the query has failed over a row. The server's log gets the code, unless this is a repeat.
+    pub fn note_failing_row(&self, sqlstate: &str) {
+        let mut error = RecentError::new(TimestampMs(self.clock.now_ms()), &format!("(SQLSTATE {sqlstate})"), true);
+        error.message = format!("the query has failed over a row: {}", error.message);
+        let code = error.code.clone();
+        if self.status.note_error(error) {
+            tracing::info!(view = %self.name(), code, "the query of the view has failed over a row");
+        }
     }
 }

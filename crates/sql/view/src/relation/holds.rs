@@ -8,7 +8,7 @@
 //! the log, so every member keeps them, and the sink can move to another member. For example, with a view at LSN 120
 //! and a sink at LSN 90, the relation keeps the changes after LSN 90.
 //!
-//! The methods of `SharedView` here belong to the relation that is read. Its job calls `trim_changes` regularly, which
+//! The methods of `StoredRelation` here belong to the relation that is read. Its job calls `trim_changes` regularly, which
 //! sets the earliest hold in the `window`, the list of its recent changes. A change that leaves the window is kept in
 //! `window.held` if it is after that hold. Readers list the changes as `Piece` values, and get their rows with `load`.
 
@@ -24,9 +24,11 @@ use parking_lot::Mutex;
 
 use self::subscribers::Subscribers;
 use crate::history::{Change, Piece, with_present_columns};
+use crate::relation::StoredRelation;
 use crate::relation::changelog::ChangelogProgress;
-use crate::relation::shared::SharedView;
+use crate::state::State;
 use crate::state::sink_batch_marks::SinkProgress;
+use crate::types::error::SnapshotError;
 use crate::types::run_error::RunError;
 
 /// The LSN up to which a view has stored the changes of its inputs. It holds all changes until its state is open.
@@ -104,9 +106,9 @@ impl Hold {
         *self.for_correction.lock() = lsn;
     }
 
-    /// The LSN after which `input` must keep its changes.
-    fn after(&self, input: &SharedView) -> Option<Lsn> {
-        let for_correction = self.for_correction.lock().filter(|_| !input.is_table);
+    /// The LSN after which an input must keep its changes.
+    fn after(&self, input_is_table: bool) -> Option<Lsn> {
+        let for_correction = self.for_correction.lock().filter(|_| !input_is_table);
         self.get().map(|stored| for_correction.map_or(stored, |lsn| lsn.min(stored)))
     }
 
@@ -151,40 +153,88 @@ impl Holders {
         self.0.lock().changelog = Arc::downgrade(progress);
     }
 
-    pub fn changelog(&self) -> Option<Arc<Mutex<ChangelogProgress>>> {
+    pub fn of_changelog(&self) -> Option<Lsn> {
+        Some(self.changelog()?.lock().held_after)
+    }
+
+    pub fn changelog_failure(&self) -> Option<String> {
+        self.changelog()?.lock().failure.clone()
+    }
+
+    /// The latest LSN that a view has stored. After a crash, it can be later than the LSN that the log has applied.
+    pub fn latest(&self) -> Lsn {
+        self.0.lock().views.iter().filter_map(|hold| hold.upgrade()?.get()).max().unwrap_or_default()
+    }
+
+    /// What the continuing subscriptions of `table` share. The first of them creates it.
+    pub fn subscribers(&self, table: &Arc<StoredRelation>) -> Arc<Subscribers> {
+        let mut readers = self.0.lock();
+        let subscribers = readers.subscribers.upgrade().unwrap_or_else(|| Arc::new(Subscribers::new(table)));
+        readers.subscribers = Arc::downgrade(&subscribers);
+        subscribers
+    }
+
+    /// Tells the subscribers that the run `next` continues with the state of their table.
+    pub fn pass_subscribers_to(&self, next: &Arc<StoredRelation>) {
+        let Some(subscribers) = self.existing_subscribers() else { return };
+        subscribers.set_latest_run(next);
+        next.holders.0.lock().subscribers = Arc::downgrade(&subscribers);
+    }
+
+    fn existing_subscribers(&self) -> Option<Arc<Subscribers>> {
+        self.0.lock().subscribers.upgrade()
+    }
+
+    fn changelog(&self) -> Option<Arc<Mutex<ChangelogProgress>>> {
         self.0.lock().changelog.upgrade()
+    }
+
+    fn earliest(&self, is_table: bool, sinks: &[String]) -> Option<Lsn> {
+        let changelog = self.of_changelog();
+        let readers = self.0.lock();
+        let views = readers.views.iter().filter_map(|hold| hold.upgrade()?.after(is_table));
+        let subscribers = readers.subscribers.upgrade().and_then(|subscribers| subscribers.hold());
+        let sinks = sinks.iter().map(|sink| readers.sinks.get(sink).copied().unwrap_or_default());
+        views.chain(changelog).chain(subscribers).chain(sinks).min()
+    }
+
+    fn following(&self) -> FollowingReaders {
+        let readers = self.0.lock();
+        FollowingReaders {
+            views: readers.views.clone(),
+            had_subscriptions: Arc::strong_count(&readers.subscriptions) > 1,
+        }
+    }
+
+    fn of_sinks(&self) -> BTreeMap<String, Lsn> {
+        self.0.lock().sinks.clone()
+    }
+
+    fn set_sinks(&self, positions: BTreeMap<String, Lsn>) {
+        self.0.lock().sinks = positions;
     }
 }
 
-impl SharedView {
+impl StoredRelation {
     /// The earliest hold: the LSN up to which all readers have stored the changes. `None` if there are no readers.
     pub fn held_after(&self) -> Option<Lsn> {
         // The links, which list the sinks, do not reflect the latest definitions yet. Those can have added a reader.
         let Some(links) = self.current_links() else { return Some(Lsn(0)) };
 
-        let changelog = self.changelog_hold();
-        let holders = self.holders.0.lock();
-        let views = holders.views.iter().filter_map(|hold| hold.upgrade()?.after(self));
-        let subscribers = holders.subscribers.upgrade().and_then(|subscribers| subscribers.hold());
-        let views = views.chain(changelog).chain(subscribers);
-        views.chain(links.sinks.iter().map(|sink| holders.sinks.get(sink).copied().unwrap_or_default())).min()
-    }
-
-    /// The latest LSN that a view has stored. After a crash, it can be later than the LSN that the log has applied.
-    pub fn latest_hold(&self) -> Lsn {
-        self.holders.0.lock().views.iter().filter_map(|hold| hold.upgrade()?.get()).max().unwrap_or_default()
+        self.holders.earliest(self.is_table, &links.sinks)
     }
 
     /// The views and subscriptions that a switch of this relation serves. A table has none, because loading its rows
     /// again costs them no more than the difference.
     pub fn following_readers(&self) -> FollowingReaders {
-        let readers = self.holders.0.lock();
-        match self.is_table {
-            true => FollowingReaders::default(),
-            false => FollowingReaders {
-                views: readers.views.clone(),
-                had_subscriptions: Arc::strong_count(&readers.subscriptions) > 1,
-            },
+        if self.is_table { FollowingReaders::default() } else { self.holders.following() }
+    }
+
+    /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
+    pub fn hold_large_step(&self, after: Lsn) {
+        if let Some(subscribers) = self.holders.existing_subscribers() {
+            let oldest = self.states.read().map_or(after, |published| published.window.oldest());
+            subscribers.hold_large_step(after, oldest);
         }
     }
 
@@ -195,9 +245,9 @@ impl SharedView {
             (Some(rows), _) => Ok(Some(Arc::clone(rows))),
             (None, Some(switch)) => switch.load(piece).map(Some),
             (None, None) => self
-                .published
+                .states
                 .read()
-                .as_ref()
+                .as_deref()
                 .map_or(Ok(None), |published| published.window.load(piece, &published.held)),
         };
 
@@ -214,8 +264,8 @@ impl SharedView {
     }
 
     fn has_no_change_after(&self, lsn: Lsn) -> bool {
-        let published = self.published.read();
-        let window = published.as_ref().filter(|published| published.is_exact).map(|published| &published.window);
+        let published = self.states.read();
+        let window = published.as_deref().filter(|published| published.is_exact).map(|published| &published.window);
         window.is_some_and(|window| window.pieces_after(lsn).is_ok_and(|mut later| later.next().is_none()))
     }
 
@@ -224,7 +274,7 @@ impl SharedView {
     pub fn trim_changes(&self, now: TimestampMs) -> bool {
         // `committed` is the last complete commit of a sink, `partial` takes its place while a table of the sink is
         // still being loaded, and `sent` is the LSN up to which its target can have rows.
-        let known = self.holders.0.lock().sinks.clone();
+        let known = self.holders.of_sinks();
         let position = |sink: &String| {
             // A later position would release nothing. Reading it is costly if the sink has many tables.
             if let Some(lsn) = known.get(sink).filter(|lsn| self.has_no_change_after(**lsn)) {
@@ -238,11 +288,11 @@ impl SharedView {
             (sink.clone(), lsn)
         };
         let sinks = self.links().sinks.iter().map(position).collect();
-        self.holders.0.lock().sinks = sinks;
+        self.holders.set_sinks(sinks);
 
         let hold = self.held_after();
-        let mut published = self.published.write();
-        let Some(window) = published.as_mut().map(|published| &mut published.window) else { return false };
+        let mut published = self.states.write();
+        let Some(window) = published.as_deref_mut().map(|published| &mut published.window) else { return false };
         window.held.hold = hold;
         window.pinned = self.pinned.lsns();
         window.trim(now);
@@ -256,6 +306,12 @@ impl SharedView {
             );
         }
         !window.held.stored_and_gone().is_empty()
+    }
+
+    /// The rows of a change that the window of `published` has.
+    pub fn load_recent_change(&self, published: &State, piece: &Piece) -> Result<Arc<Change>, SnapshotError> {
+        let change = published.window.load(piece, &published.held).map_err(|error| self.unreadable(error))?;
+        change.ok_or_else(|| self.unreadable("a retained change is missing in its store"))
     }
 }
 

@@ -8,7 +8,7 @@
 //! `set_links`. Relations that the change does not affect get their new links first, so they hardly wait.
 //!
 //! Readers use the links too. For a query of `totals` at LSN 99, `version_at` returns the old view. The methods belong
-//! to `SharedView`, which is what one running relation shares with other threads.
+//! to `StoredRelation`, which is what one running relation shares with other threads.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use daybook_handle::{DefinitionId, Definitions};
 use daybook_types::Lsn;
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::state::index::IndexKey;
 use crate::types::error::SnapshotError;
 use crate::types::read_columns::PresentColumns;
@@ -44,7 +44,7 @@ pub(crate) struct Links {
 #[derive(Clone)]
 pub(crate) struct UpstreamLink {
     pub name: String,
-    pub view: Arc<SharedView>,
+    pub view: Arc<StoredRelation>,
     /// Before this LSN, another view may have had the name.
     pub since: Lsn,
 }
@@ -56,12 +56,12 @@ pub(crate) enum Role {
     #[default]
     Unnamed,
     /// Before `since`, the name belonged to `predecessor`.
-    Current { since: Lsn, predecessor: Weak<SharedView> },
+    Current { since: Lsn, predecessor: Weak<StoredRelation> },
     /// It advances up to the LSN before `at`, for the readers that have not passed it.
-    Replaced { since: Lsn, at: Lsn, successor: Arc<SharedView> },
+    Replaced { since: Lsn, at: Lsn, successor: Arc<StoredRelation> },
 }
 
-impl SharedView {
+impl StoredRelation {
     pub fn links(&self) -> Arc<Links> {
         self.registration.links()
     }

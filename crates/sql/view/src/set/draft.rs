@@ -282,7 +282,8 @@ impl Draft {
     fn rebind(&mut self, view: &CatalogItem, next: &CatalogItem, may_keep_state: bool) -> Result<(), DraftError> {
         let statement = &view.text_with(next.statement(), next.scope());
         let old = Binding::of(view);
-        let checked = self.views.check_for_sink(next.view()?, Arc::clone(&self.definitions), old.keeps_events)?;
+        let checked =
+            self.views.checker().check_for_sink(next.view()?, Arc::clone(&self.definitions), old.keeps_events)?;
         let mut new = checked.binding;
 
         if may_keep_state && self.has_same_plan(view, &old, &new)? {

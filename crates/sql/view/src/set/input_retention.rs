@@ -47,7 +47,7 @@ use daybook_types::{Lsn, NodeId, Offset, PartitionId, TimestampMs, TopicId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::relation::sink_relations::sink_of_outbox;
 use crate::set::placement::{can_lose_records, needed_topics};
 use crate::set::views::Views;
@@ -339,99 +339,97 @@ impl StoredTopic {
     }
 }
 
-impl Views {
-    /// Computes the report of this member from the last checkpoint of each table and view. It does not wait for
-    /// planning.
-    pub fn stored_offsets(&self) -> StoredOffsets {
-        let definitions = self.definitions();
-        let catalog = self.shard().catalog();
-        let mut stored = StoredOffsets {
-            definitions: last_change(definitions.stored()),
-            is_kept: self.runs_views(),
-            ..StoredOffsets::default()
+/// Computes the report of this member from the last checkpoint of each table and view. It does not wait for
+/// planning.
+pub fn stored_offsets(views: &Views) -> StoredOffsets {
+    let definitions = views.definitions();
+    let catalog = views.shard().catalog();
+    let mut stored = StoredOffsets {
+        definitions: last_change(definitions.stored()),
+        is_kept: views.runs_views(),
+        ..StoredOffsets::default()
+    };
+
+    // A relation that is not planned yet can turn out to be placed on other members.
+    let has_labels = stored.is_kept && definitions.all().any(|item| item.label().is_some());
+    for relation in definitions.all() {
+        let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
+        let running = views.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
+        let is_stalled = running.as_deref().is_some_and(|running| running.status.is_stalled());
+        let is_elsewhere = running.as_deref().is_some_and(StoredRelation::is_elsewhere);
+        if running.as_deref().map_or(has_labels, is_absent) {
+            let needed = needed_topics(relation, &definitions);
+            for topic in needed.existing(&catalog) {
+                *stored.of_absent.entry(topic.id).or_default() |= needed.needs_every_record(topic);
+                topics.push(topic);
+            }
+            if !relation.is_stored_table() {
+                let of_tables = needed.of_tables.iter().filter_map(|name| catalog.topic(name));
+                stored.of_absent_views.extend(of_tables.map(|topic| topic.id));
+                stored.of_absent_views.extend(topics.iter().map(|topic| topic.id));
+            }
+        }
+
+        let about = running.as_ref().map(|running| running.status.details());
+        // A source can have moved a table to another topic since the view was bound.
+        topics.extend(
+            about
+                .iter()
+                .flat_map(|about| &about.topics)
+                .filter_map(|id| catalog.topic_by_id(*id))
+                .map(|topic| &**topic),
+        );
+
+        // A view that has lost input does not continue, so the remaining records are of no use to it.
+        let has_ended = is_stalled && about.as_ref().is_some_and(|about| about.report.has_lost_input);
+        let offset_of = |partition| match &about {
+            _ if has_ended || is_elsewhere => NOT_HELD,
+            Some(about) => about.stored_offsets.get(&partition).copied().unwrap_or_default(),
+            None => Offset(0),
         };
-
-        // A relation that is not planned yet can turn out to be placed on other members.
-        let has_labels = stored.is_kept && definitions.all().any(|item| item.label().is_some());
-        for relation in definitions.all() {
-            let Some((created, mut topics)) = read_topics(relation, &catalog) else { continue };
-            let running = self.running_state(&relation.name).filter(|found| found.links().id == Some(relation.id));
-            let is_stalled = running.as_deref().is_some_and(SharedView::is_stalled);
-            let is_elsewhere = running.as_deref().is_some_and(SharedView::is_elsewhere);
-            if running.as_deref().map_or(has_labels, SharedView::is_absent) {
-                let needed = needed_topics(relation, &definitions);
-                for topic in needed.existing(&catalog) {
-                    *stored.of_absent.entry(topic.id).or_default() |= needed.needs_every_record(topic);
-                    topics.push(topic);
-                }
-                if !relation.is_stored_table() {
-                    let of_tables = needed.of_tables.iter().filter_map(|name| catalog.topic(name));
-                    stored.of_absent_views.extend(of_tables.map(|topic| topic.id));
-                    stored.of_absent_views.extend(topics.iter().map(|topic| topic.id));
-                }
+        let expiry = about.as_ref().and_then(|about| about.stored_expiry).filter(|_| !has_ended && !is_elsewhere);
+        for topic in topics {
+            if let Some(expiry) = expiry {
+                stored.expiries.entry(topic.id).and_modify(|first| *first = expiry.min(*first)).or_insert(expiry);
             }
-
-            let about = running.as_ref().map(|running| running.status.details());
-            // A source can have moved a table to another topic since the view was bound.
-            topics.extend(
-                about
-                    .iter()
-                    .flat_map(|about| &about.topics)
-                    .filter_map(|id| catalog.topic_by_id(*id))
-                    .map(|topic| &**topic),
-            );
-
-            // A view that has lost input does not continue, so the remaining records are of no use to it.
-            let has_ended = is_stalled && about.as_ref().is_some_and(|about| about.report.has_lost_input);
-            let offset_of = |partition| match &about {
-                _ if has_ended || is_elsewhere => NOT_HELD,
-                Some(about) => about.stored_offsets.get(&partition).copied().unwrap_or_default(),
-                None => Offset(0),
-            };
-            let expiry = about.as_ref().and_then(|about| about.stored_expiry).filter(|_| !has_ended && !is_elsewhere);
-            for topic in topics {
-                if let Some(expiry) = expiry {
-                    stored.expiries.entry(topic.id).and_modify(|first| *first = expiry.min(*first)).or_insert(expiry);
-                }
-                stored.of_all.entry(topic.id).or_default().add(topic, created, offset_of);
-                if relation.is_stored_table() {
-                    let while_running = |partition| if is_stalled { NOT_HELD } else { offset_of(partition) };
-                    stored.of_tables.entry(topic.id).or_default().add(topic, created, while_running);
-                }
-            }
-            drop(about);
-
-            // A view notes a failing row before it stores it, so asking in the other order could miss that row.
-            let held = self.held_for_correction(&relation.name).unwrap_or_default();
-            let held_topics = BTreeSet::from_iter(held.keys().map(|partition| partition.topic));
-            for topic in held_topics.into_iter().filter_map(|id| catalog.topic_by_id(id)) {
-                let first_held = |partition: PartitionId| held.get(&partition).copied().unwrap_or_default();
-                stored.of_all.entry(topic.id).or_default().add(topic, created, first_held);
+            stored.of_all.entry(topic.id).or_default().add(topic, created, offset_of);
+            if relation.is_stored_table() {
+                let while_running = |partition| if is_stalled { NOT_HELD } else { offset_of(partition) };
+                stored.of_tables.entry(topic.id).or_default().add(topic, created, while_running);
             }
         }
-        stored
-    }
+        drop(about);
 
-    /// If `view` belongs to a sink of events that is paused, or whose query fails or is stalled on this member, the first
-    /// offsets from which a corrected query must compute events. That includes the topics of the views that it reads.
-    pub fn held_for_correction(&self, view: &str) -> Option<BTreeMap<PartitionId, Offset>> {
-        let definitions = self.definitions();
-        let sink = sink_of_outbox(view, &definitions)?;
-        let appends_events = sink.sink().is_ok_and(|sink| sink.appends_events());
-        let running = self.running_state(view).filter(|_| appends_events)?;
-        let is_paused = sink.sink().is_ok_and(|sink| sink.paused) || sink.is_paused_by_server();
-        if !is_paused && !running.is_stalled() && !running.status.failures().fails_now() {
-            return None;
+        // A view notes a failing row before it stores it, so asking in the other order could miss that row.
+        let held = held_for_correction(views, &relation.name).unwrap_or_default();
+        let held_topics = BTreeSet::from_iter(held.keys().map(|partition| partition.topic));
+        for topic in held_topics.into_iter().filter_map(|id| catalog.topic_by_id(id)) {
+            let first_held = |partition: PartitionId| held.get(&partition).copied().unwrap_or_default();
+            stored.of_all.entry(topic.id).or_default().add(topic, created, first_held);
         }
-
-        let catalog = self.shard().catalog();
-        let undelivered = SinkMarks::read(sink, self.shard()).first_undelivered();
-        let relations = running.with_all_upstreams();
-        let views = relations.iter().filter(|read| !read.is_table).filter_map(|read| definitions.get(&read.name()));
-        let topics = views.flat_map(|read| needed_topics(read, &definitions).existing(&catalog));
-        let partitions = topics.flat_map(Topic::partition_ids);
-        Some(partitions.map(|id| (id, undelivered.get(&id).copied().unwrap_or_default())).collect())
     }
+    stored
+}
+
+/// If `view` belongs to a sink of events that is paused, or whose query fails or is stalled on this member, the first
+/// offsets from which a corrected query must compute events. That includes the topics of the views that it reads.
+pub fn held_for_correction(views: &Views, view: &str) -> Option<BTreeMap<PartitionId, Offset>> {
+    let definitions = views.definitions();
+    let sink = sink_of_outbox(view, &definitions)?;
+    let appends_events = sink.sink().is_ok_and(|sink| sink.appends_events());
+    let running = views.running_state(view).filter(|_| appends_events)?;
+    let is_paused = sink.sink().is_ok_and(|sink| sink.paused) || sink.is_paused_by_server();
+    if !is_paused && !running.status.is_stalled() && !running.status.failures().fails_now() {
+        return None;
+    }
+
+    let catalog = views.shard().catalog();
+    let undelivered = SinkMarks::read(sink, views.shard()).first_undelivered();
+    let relations = running.with_all_upstreams();
+    let views = relations.iter().filter(|read| !read.is_table).filter_map(|read| definitions.get(&read.name()));
+    let topics = views.flat_map(|read| needed_topics(read, &definitions).existing(&catalog));
+    let partitions = topics.flat_map(Topic::partition_ids);
+    Some(partitions.map(|id| (id, undelivered.get(&id).copied().unwrap_or_default())).collect())
 }
 
 /// For a stored relation, the LSN at which its state was created, and the topics whose records it reads.
@@ -445,21 +443,15 @@ fn read_topics<'c>(relation: &CatalogItem, catalog: &'c Catalog) -> Option<(Lsn,
     Some((binding.origin.as_ref().map_or(relation.altered, |origin| origin.lsn), binding.topics.existing(catalog)))
 }
 
-impl SharedView {
-    /// Whether retention cannot rely on the checkpoint of this member, because the relation is still being built or
-    /// copied here, is moving to other members, or is only on those.
-    fn is_absent(&self) -> bool {
-        match self.presence() {
-            Presence::Kept => false,
-            Presence::Arriving => {
-                let is_building = matches!(self.status.state(), ViewState::Backfilling { .. });
-                is_building || !self.hold.has_checkpoint() && !self.is_stalled()
-            }
-            Presence::Leaving | Presence::HandedOver | Presence::Elsewhere => true,
+/// Whether retention cannot rely on the checkpoint of this member, because the relation is still being built or
+/// copied here, is moving to other members, or is only on those.
+fn is_absent(relation: &StoredRelation) -> bool {
+    match relation.presence() {
+        Presence::Kept => false,
+        Presence::Arriving => {
+            let is_building = matches!(relation.status.state(), ViewState::Backfilling { .. });
+            is_building || !relation.hold.has_checkpoint() && !relation.status.is_stalled()
         }
-    }
-
-    fn is_stalled(&self) -> bool {
-        matches!(self.status.state(), ViewState::Stalled { .. })
+        Presence::Leaving | Presence::HandedOver | Presence::Elsewhere => true,
     }
 }

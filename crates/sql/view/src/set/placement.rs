@@ -10,7 +10,9 @@
 //! are the materialized views and the tables with a key. What the log cannot produce again, now or with the current
 //! configs of its topics, is on all voters, and on the members in a second region (*standbys*).
 
+mod leases;
 mod listing;
+pub(crate) mod location;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -8,15 +8,13 @@ use daybook_types::Lsn;
 
 use crate::set::views::Views;
 
-impl Views {
-    /// Reads the files of all views once. Blocks. `worked` receives byte counts, and returns whether to continue.
-    pub fn scrub(&self, worked: &mut dyn FnMut(u64) -> bool) {
-        for view in self.with_tables() {
-            let tables = view.shared.published.read().as_ref().map(|published| published.tables.clone());
-            if let Some(tables) = tables {
-                tables.scrub(worked);
-                view.shared.interest.wake(Lsn(0));
-            }
+/// Reads the files of all views once. Blocks. `worked` receives byte counts, and returns whether to continue.
+pub fn scrub(views: &Views, worked: &mut dyn FnMut(u64) -> bool) {
+    for view in views.with_tables() {
+        let tables = view.shared.states.read().as_deref().map(|published| published.tables.clone());
+        if let Some(tables) = tables {
+            tables.scrub(worked);
+            view.shared.interest.wake(Lsn(0));
         }
     }
 }

@@ -13,8 +13,8 @@
 //! created together with the sink. When the sink starts, `plan_sink` finds this view, and returns a `KeyedView` over
 //! it.
 //!
-//! The methods belong to `Views`, the handle to all tables with a key and materialized views of this member. If that
-//! handle `shows_draft()`, it sees the uncommitted definitions of an open transaction. The plan of a stored input then
+//! If the handle of the views `shows_draft()`,
+//! the planner sees the uncommitted definitions of an open transaction. The plan of a stored input then
 //! has the columns and the key, but cannot be read.
 
 mod description;
@@ -74,10 +74,16 @@ pub enum SinkFeed {
     Records(Option<Box<RecordQuery>>),
 }
 
-impl Views {
+/// Plans sinks over the definitions of `views`.
+#[derive(Clone, Copy)]
+pub struct SinkPlanner<'a> {
+    pub(crate) views: &'a Views,
+}
+
+impl SinkPlanner<'_> {
     /// Plans a sink whose input has the query `select`. The sink need not be in the log.
     pub fn plan_sink(&self, sink: &SinkDefinition, select: String) -> Result<SinkPlan, SqlError> {
-        let planner = self.planner(self.definitions());
+        let planner = self.views.planner(self.views.definitions());
         let sink = &SinkDefinition { key: planner.definitions.present_key(sink), ..sink.clone() };
         let stored = view_of(sink, &planner.definitions).and_then(|name| planner.definitions.get(&name));
         // Appends need their own view, also if they name a materialized view.
@@ -95,7 +101,7 @@ impl Views {
 
     /// The query of the materialized view that belongs to `sink`, if it needs one.
     pub fn view_needed_by(&self, sink: &SinkDefinition) -> Result<Option<String>, SqlError> {
-        let planner = self.planner(self.definitions());
+        let planner = self.views.planner(self.views.definitions());
         let is_stored = is_stored(planner.definitions.named_input(sink));
         let Some(select) = sink.input.select().filter(|_| sink.requires_appends() || !is_stored) else {
             return Ok(None);
@@ -109,7 +115,7 @@ impl Views {
     /// For a new sink whose query converts records without state, their topic.
     pub fn topic_of_query(&self, sink: &SinkDefinition) -> Result<Option<TopicId>, SqlError> {
         let has_query = matches!(sink.input, SinkInput::Relation(_) | SinkInput::Query(_));
-        let planner = self.planner(self.definitions());
+        let planner = self.views.planner(self.views.definitions());
         if !has_query || !sink.requires_appends() && is_stored(planner.definitions.named_input(sink)) {
             return Ok(None);
         }
@@ -123,9 +129,9 @@ impl Views {
     /// if the query reads one topic and has no state, or if it keeps a separate state for each stream.
     pub fn rows_have_one_cause(&self, sink: &SinkDefinition) -> Result<bool, SqlError> {
         let select = sink.input.select().unwrap_or_default();
-        let planner = self.planner(self.definitions()).keeping_events(true);
+        let planner = self.views.planner(self.views.definitions()).keeping_events(true);
         let (compiled, _) = planner.bind(&StoredQuery::new(&select).with_scope(sink.scope.clone()), "UTC")?;
-        Ok(reads_only_stream_of_cause(&compiled) || RecordQuery::of(self, sink, &compiled)?.is_some())
+        Ok(reads_only_stream_of_cause(&compiled) || RecordQuery::of(self.views, sink, &compiled)?.is_some())
     }
 
     /// Plans each table of a sink with several tables. The sink need not be in the log, and can have no tables yet.
@@ -140,7 +146,7 @@ impl Views {
         sink: &SinkDefinition,
         omits: &mut dyn FnMut(&SinkTableName, &SqlError) -> bool,
     ) -> Result<Vec<SinkPlan>, SqlError> {
-        let planner = self.planner(self.definitions());
+        let planner = self.views.planner(self.views.definitions());
         let definitions = &planner.definitions;
 
         let mut plans = Vec::new();
@@ -167,7 +173,7 @@ impl Views {
         stored: &CatalogItem,
         planner: &Planner,
     ) -> Result<SinkPlan, SqlError> {
-        if self.shows_draft() {
+        if self.views.shows_draft() {
             return self.plan_uncommitted_rows(sink, stored, planner);
         }
 
@@ -182,7 +188,7 @@ impl Views {
 
         if sink.requires_appends() {
             let keys = append_keys(sink, &shape)?;
-            let feed = SinkFeed::Growing(Box::new(GrowingView::new(self, view, &shape)?));
+            let feed = SinkFeed::Growing(Box::new(GrowingView::new(self.views, view, &shape)?));
             return Ok(SinkPlan { table: TableDescription::default(), keys, topics: self.topics_of(&shape)?, feed });
         }
 
@@ -224,9 +230,9 @@ impl Views {
     /// deleted or truncated.
     pub fn bind_hidden_events(&self, sink: &mut SinkDefinition) -> Result<(), SqlError> {
         let Some(select) = query_of_sink(sink) else { return Ok(()) };
-        let (compiled, _) = self.planner(self.definitions()).keeping_events(true).bind(&select, "UTC")?;
+        let (compiled, _) = self.views.planner(self.views.definitions()).keeping_events(true).bind(&select, "UTC")?;
 
-        let cuts = compiled.present_hiding_cuts(self.shard())?;
+        let cuts = compiled.present_hiding_cuts(self.views.shard())?;
         sink.bound.hiding_cuts = cuts.into_iter().map(|(topic, cut)| (topic, (cut.time, cut.ends))).collect();
         Ok(())
     }
@@ -243,7 +249,7 @@ impl Views {
         let table = TableDescription::default();
         // Records are read one partition at a time. Only a view can sort events by their causes in all partitions.
         let needs_view = sink.requires_upserts() || sink.appends_events();
-        let Some(query) = RecordQuery::of(self, sink, &compiled)?.filter(|_| !needs_view) else {
+        let Some(query) = RecordQuery::of(self.views, sink, &compiled)?.filter(|_| !needs_view) else {
             let keys = match sink.requires_appends() {
                 true => append_keys(sink, &shape)?,
                 false => upsert_keys(sink, &shape, &shape.schema)?,
@@ -262,24 +268,24 @@ impl Views {
         if sink.requires_appends() || sink.skips_load() {
             return Ok(None);
         }
-        let definitions = self.definitions();
+        let definitions = self.views.definitions();
         let name = sink.view_name();
         let (SinkInput::Relation(_), Some(stored), Some(view)) =
-            (&sink.input, definitions.get(&name), self.view(&name))
+            (&sink.input, definitions.get(&name), self.views.view(&name))
         else {
             return Ok(None);
         };
 
         let text = stored.text_without_binding().to_owned();
-        let checked = self.check_with(stored.view()?, Arc::clone(&definitions))?;
+        let checked = self.views.checker().check_with(stored.view()?, Arc::clone(&definitions))?;
         if view.shared.is_stopped() || checked.schema.fields().len() <= view.schema().fields().len() {
             return Ok(None);
         }
-        if let Some(cause) = self.rebuild_loss(&name, &|| false)? {
+        if let Some(cause) = self.views.rebuild_loss(&name, &|| false)? {
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, cause).into());
         }
 
-        let mut draft = Draft::new(self.clone(), Arc::clone(&definitions));
+        let mut draft = Draft::new(self.views.clone(), Arc::clone(&definitions));
         draft.replace(AlterDefinition { kind: stored.kind, name, text, uses: checked.uses })?;
         draft.finish()?;
 
@@ -289,15 +295,22 @@ impl Views {
 
     /// The materialized views and the stored tables that a sink reads.
     pub fn views_of_sink(&self, sink: &SinkDefinition) -> Vec<ViewHandle> {
-        stored_inputs(sink, &self.definitions()).iter().filter_map(|stored| self.stored_rows(sink, stored)).collect()
+        stored_inputs(sink, &self.views.definitions())
+            .iter()
+            .filter_map(|stored| self.stored_rows(sink, stored))
+            .collect()
     }
 
     fn stored_rows(&self, sink: &SinkDefinition, stored: &CatalogItem) -> Option<ViewHandle> {
         // Otherwise, after a change of the definitions, the lookup of each table would compare all of them.
         if sink.input.has_several_tables() {
-            self.follow_definitions();
+            self.views.follow_definitions();
         }
-        if stored.is_stored_table() { self.table(stored).map(|table| table.rows) } else { self.view(&stored.name) }
+        if stored.is_stored_table() {
+            self.views.table(stored).map(|table| table.rows)
+        } else {
+            self.views.view(&stored.name)
+        }
     }
 
     /// Whether `sink` reads the records of its input, and not stored rows.
@@ -311,10 +324,10 @@ impl Views {
     }
 
     fn topics_of(&self, shape: &Shape) -> Result<Vec<TopicId>, SqlError> {
-        let catalog = self.shard().catalog();
+        let catalog = self.views.shard().catalog();
         let topics = shape.all_inputs.iter().map(|input| input.topics(&catalog));
         // The topic of a new table is created by the commit.
-        let topics: Result<Vec<_>, _> = topics.filter(|topics| topics.is_ok() || !self.shows_draft()).collect();
+        let topics: Result<Vec<_>, _> = topics.filter(|topics| topics.is_ok() || !self.views.shows_draft()).collect();
         Ok(topics
             .map_err(|error| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()))?
             .concat())

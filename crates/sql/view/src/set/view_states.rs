@@ -5,27 +5,21 @@
 //! such a call crosses the boundary between the processes.
 
 use crate::read::state_transfer::DumpPages;
+use crate::set::erasure::{ErasurePlan, ErasureRequest, SelectedRecords};
 
 /// The views of a node, for its parts that run in another process.
 #[async_trait::async_trait]
 pub trait ViewStates: std::fmt::Debug + Send + Sync {
-    /// See [`crate::Views::reports`]. Does not block.
+    /// See [`crate::Locator::reports`]. Does not block.
     fn reports(&self) -> Vec<(String, daybook_handle::ViewReport)>;
-    /// Those of [`crate::Views::copies`] that have a label.
+    /// Those of [`crate::Locator::copies`] that have a label.
     async fn labeled_copies(&self) -> Result<Vec<crate::set::placement::PlacedCopy>, String>;
     /// What retention waits for.
     fn holds(&self) -> &crate::set::input_retention::RetentionHolds;
     /// See [`crate::Views::dump`].
     async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String>;
     /// See [`crate::Views::search_keys`].
-    async fn search_keys(
-        &self,
-        topic: String,
-        keys: Vec<bytes::Bytes>,
-    ) -> Result<crate::set::views::SelectedRecords, String>;
+    async fn search_keys(&self, topic: String, keys: Vec<bytes::Bytes>) -> Result<SelectedRecords, String>;
     /// See [`crate::Views::plan_erasure`].
-    async fn plan_erasure(
-        &self,
-        request: crate::set::views::ErasureRequest,
-    ) -> Result<crate::set::views::ErasurePlan, String>;
+    async fn plan_erasure(&self, request: ErasureRequest) -> Result<ErasurePlan, String>;
 }

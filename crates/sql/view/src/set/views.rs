@@ -4,70 +4,66 @@
 //! its name or its definition. If that definition has just changed, the lookup first waits until the relation runs with
 //! it, so a statement always finds what an earlier one has created.
 //!
-//! This file has the shared data and those lookups. The files in `views/` add the other methods: `lifecycle.rs` starts
-//! and stops everything, and `follow.rs` reacts to changed definitions.
+//! This file has the shared data and those lookups. Only `lifecycle.rs`, `replace.rs` and `temporary.rs` in `views/` add
+//! methods, and only that folder can take its locks. The other files there change the set: `follow.rs` reacts to changed
+//! definitions.
 //!
 //! For example, a session queries `totals` right after creating it. `view("totals")` waits until the view is started,
-//! finds its `Running` in the `Set`, and returns a `ViewHandle`. That wraps the `SharedView`, in which the job of the
+//! finds its `Running` in the `Set`, and returns a `ViewHandle`. That wraps the `StoredRelation`, in which the job of the
 //! view publishes its rows. The view's stored data (its *state*) is in a directory whose name a rename does not change.
 
 mod cached;
-mod check;
 mod directories;
-mod erasure;
 mod follow;
 mod jobs;
-mod join_order;
-mod leases;
 mod lifecycle;
-mod location;
 mod moves;
 mod presence;
 mod replace;
-mod replay_table;
 mod switches;
 mod temporary;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use daybook_account::Account;
 use daybook_command::DefinitionId;
-use daybook_handle::{Erasures, ShardClient, WatermarkId};
+use daybook_handle::{LocationReport, ShardClient, WatermarkId};
 use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog};
+use daybook_table::Relation;
+use daybook_table::column_cache::ColumnCache;
 use daybook_types::{Lsn, NodeId, SendSync};
 use parking_lot::Mutex;
 
-pub use self::check::Checked;
-pub use self::erasure::{ErasurePlan, ErasureRequest, FollowUps, SelectedRecords, StoredMatches, required_columns};
 use self::follow::Planned;
-pub use self::location::Location;
 use crate::read::handle::ViewHandle;
 use crate::read::state_transfer::{DumpPages, dump};
 use crate::read::table_handle::TableHandle;
+use crate::relation::StoredRelation;
 use crate::relation::links::Role;
-use crate::relation::shared::SharedView;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
 use crate::resources::pool::{Job, Pool};
 use crate::resources::wake_ups::WakeUps;
+use crate::set::check::Checker;
+use crate::set::erasure::ErasureWork;
 use crate::set::placement::Placement;
+use crate::set::placement::location::Locator;
+use crate::set::sink_input::SinkPlanner;
 use crate::set::watermarks::SlowestPartition;
 use crate::state::table::has_same_columns;
-use crate::store::state_dir::state_name;
+use crate::store::state_dir::{TEMPORARY, state_name};
 use crate::switch::Switches;
 use crate::types::options::ViewOptions;
 use crate::types::owner_check::{OwnerCheck, OwnerCheckSlot, OwnerVerdict};
 
 /// How often a dump begins while migrations change its relations. Each attempt waits a few seconds for them.
 const DUMP_ATTEMPTS_MAX: usize = 4;
-
-type EraseInSessions = Box<dyn Fn(&Erasures) + Send>;
 
 /// The views of a shard. Clones are cheap.
 #[derive(Clone, SendSync)]
@@ -85,7 +81,7 @@ struct Inner {
     log_chunks: LogChunks,
     switches: Arc<Switches>,
     owner_check: Arc<OwnerCheckSlot>,
-    erase_in_sessions: Mutex<Option<EraseInSessions>>,
+    erasure_work: ErasureWork,
     /// The LSN that was applied at the start.
     started: Lsn,
     dir: PathBuf,
@@ -99,9 +95,6 @@ struct Inner {
     /// The relations of which this member has no state, and so needs no chunks.
     elsewhere: Arc<Mutex<BTreeSet<DefinitionId>>>,
     temporary: AtomicU64,
-    /// The erasures that sinks and changelogs must now handle. They are listed by the name of the sink or the view,
-    /// each with the last change of its definition.
-    sink_follow_ups: Mutex<BTreeMap<String, (Lsn, FollowUps)>>,
     /// For the watermarks that this member advances.
     slowest_partitions: Mutex<BTreeMap<WatermarkId, SlowestPartition>>,
     follower: Mutex<Option<tokio::task::JoinHandle<()>>>,
@@ -119,18 +112,26 @@ struct Set {
     /// Views that are ending, and temporary ones.
     ending: Vec<Job>,
     /// The views that belong to one subscription, each with the LSN that was applied before it started.
-    temporary: Vec<(Lsn, Weak<SharedView>)>,
+    temporary: Vec<(Lsn, Weak<StoredRelation>)>,
     is_closed: bool,
 }
 
 struct Running {
     /// `None` if it is temporary or has no plan.
     planned: Option<Planned>,
-    shared: Arc<SharedView>,
+    shared: Arc<StoredRelation>,
     /// The job that maintains the relation. For one that has moved away, the job that removes its state.
     job: Option<Job>,
     account: Option<Account>,
     dir: PathBuf,
+}
+
+/// One entry of [`Views::listing`].
+pub(crate) struct Listed {
+    pub shared: Arc<StoredRelation>,
+    pub dir: PathBuf,
+    /// The topics and tables that it reads. `None` if it has no plan.
+    pub inputs: Option<Vec<Arc<Relation>>>,
 }
 
 /// Identifies the state that a view runs with.
@@ -249,7 +250,7 @@ impl Views {
     /// not ahead of the LSN that is applied on return.
     pub async fn dump(&self, only: Option<&str>) -> Result<DumpPages, String> {
         if only.is_none() {
-            self.refuse_incomplete_dump()?;
+            self.locator().refuse_incomplete_dump()?;
         }
         let is_wanted = |running: &&Running| {
             !running.shared.is_elsewhere() && only.is_none_or(|name| name == state_name(&running.dir))
@@ -270,7 +271,7 @@ impl Views {
 
             // A migration closes the run of a table, and the next run can need time to write the rows again.
             let is_closed = states.iter().any(|(view, _)| view.is_stopping());
-            let is_opening = states.iter().any(|(view, _)| view.is_table() && view.shared.published.read().is_none());
+            let is_opening = states.iter().any(|(view, _)| view.is_table() && view.shared.states.read().is_none());
             let may_succeed_later = is_closed || dumps.is_err() && is_opening;
             if !may_succeed_later || attempts == DUMP_ATTEMPTS_MAX {
                 return Ok(Box::new(dumps?.into_iter().flatten()));
@@ -279,7 +280,7 @@ impl Views {
     }
 
     /// It does not wait for planning, so the state can be that of an earlier definition with this name.
-    pub(crate) fn running_state(&self, name: &str) -> Option<Arc<SharedView>> {
+    pub(crate) fn running_state(&self, name: &str) -> Option<Arc<StoredRelation>> {
         self.inner.running.lock().views.get(name).map(|running| Arc::clone(&running.shared))
     }
 
@@ -302,6 +303,116 @@ impl Views {
             let shared = self.running_state(&table.name).filter(|shared| shared.links().id == Some(table.id))?;
             Some(ViewHandle::new(shared))
         })
+    }
+
+    /// All tables and views, by the names of their directories. It includes the new versions of views that are still
+    /// being built, and the old versions that were replaced.
+    pub fn by_directory(&self) -> BTreeMap<String, ViewHandle> {
+        let set = self.inner.running.lock();
+        let all = set.replaced.iter().map(|(_, running)| running).chain(set.views.values());
+        all.map(|running| (state_name(&running.dir), ViewHandle::new(Arc::clone(&running.shared)))).collect()
+    }
+
+    /// The cache that has the chunks of all relations.
+    pub fn column_cache(&self) -> &ColumnCache {
+        &self.inner.options.column_cache
+    }
+
+    /// Finds the cached chunks of events, and of tables that only grow.
+    pub fn log_chunks(&self) -> &LogChunks {
+        &self.inner.log_chunks
+    }
+
+    /// Whether this member has yet to keep a replaced state for its readers. Waits for planning.
+    pub fn is_switching(&self) -> bool {
+        self.inner.follow_definitions();
+        self.inner.switches.is_keeping(None)
+    }
+
+    /// The placement of the current definitions. Waits until they are planned.
+    pub fn placement(&self) -> Arc<Placement> {
+        self.inner.follow_definitions();
+        Arc::clone(&self.inner.running.lock().placement)
+    }
+
+    /// An open transaction can have given `item` another name.
+    pub(crate) fn own_state(&self, item: &CatalogItem) -> Option<Arc<StoredRelation>> {
+        let definitions = self.definitions();
+        let name = &definitions.by_id(item.id).filter(|_| item.is_stored_relation())?.name;
+        if !self.inner.is_current(name) {
+            self.follow_definitions();
+        }
+        self.running_state(name)
+    }
+
+    /// The relations as of one version of the definitions. It does not wait for planning. `None` if the views are closed.
+    pub(crate) fn listing(&self) -> Option<(Arc<SqlCatalog>, BTreeMap<String, Listed>)> {
+        let set = self.inner.running.lock();
+        let definitions = set.definitions.clone().filter(|_| !set.is_closed)?;
+        let listed = |running: &Running| Listed {
+            shared: Arc::clone(&running.shared),
+            dir: running.dir.clone(),
+            inputs: running.planned.as_ref().map(|planned| [&planned.inputs[..], &planned.stored_tables].concat()),
+        };
+        Some((definitions, set.views.iter().map(|(name, running)| (name.clone(), listed(running))).collect()))
+    }
+
+    /// All relations with a definition. It does not wait for planning.
+    pub(crate) fn running_states(&self) -> Vec<Arc<StoredRelation>> {
+        self.inner.running.lock().views.values().map(|running| Arc::clone(&running.shared)).collect()
+    }
+
+    /// The views that belong to one subscription, each with the LSN that was applied before it started.
+    pub(crate) fn temporary_views(&self) -> Vec<(Lsn, Weak<StoredRelation>)> {
+        self.inner.running.lock().temporary.clone()
+    }
+
+    /// Removes the views that were replaced at least `readable_for` ago.
+    pub(crate) fn remove_replaced(&self, readable_for: Duration) {
+        self.inner.remove_replaced(&mut self.inner.running.lock(), readable_for);
+    }
+
+    /// Removes the switches that no reader needs. Returns the lines for the report of an erasure about the others.
+    pub(crate) fn remove_passed_switches(&self) -> Vec<LocationReport> {
+        self.inner.remove_passed_switches()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.inner.running.lock().is_closed
+    }
+
+    pub(crate) fn options(&self) -> &ViewOptions {
+        &self.inner.options
+    }
+
+    /// The directory of all states.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.inner.dir
+    }
+
+    /// A new number, and a directory with that name, which the next start removes.
+    pub(crate) fn next_temporary(&self) -> (u64, PathBuf) {
+        let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
+        (number, self.inner.dir.join(TEMPORARY).join(number.to_string()))
+    }
+
+    pub(crate) fn erasure_work(&self) -> &ErasureWork {
+        &self.inner.erasure_work
+    }
+
+    /// Checks the statements that create views.
+    pub fn checker(&self) -> Checker<'_> {
+        Checker { views: self }
+    }
+
+    /// Plans what sinks read.
+    pub fn sink_planner(&self) -> SinkPlanner<'_> {
+        SinkPlanner { views: self }
+    }
+
+    /// Finds the members that have a relation, or may run a sink.
+    pub fn locator(&self) -> Locator<'_> {
+        Locator { views: self }
     }
 }
 

@@ -151,7 +151,7 @@ impl WatchedTables {
         let shard = views.shard();
         let keeper = self.keeper.get_or_insert_with(|| LeaseKeeper::new(shard.clone(), Handle::current()));
         let wanted = Vec::from_iter(self.tables.iter().map(|item| -> &Definition { item.stored() }));
-        let mut leases = views.poll_leases(keeper, &wanted);
+        let mut leases = views.locator().poll_leases(keeper, &wanted);
 
         let catalog = shard.catalog();
         let now_us = shard.now().0.saturating_mul(1000);

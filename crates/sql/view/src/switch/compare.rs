@@ -29,7 +29,8 @@ static COMPARING: Mutex<()> = Mutex::new(());
 
 pub(super) struct Comparison<'a> {
     pub store: InheritedStore,
-    pub bytes_max: usize,
+    /// Gets the size of the stored pieces. Fails, or waits, if no further ones may be stored.
+    pub admit: &'a dyn Fn(usize) -> Result<(), RunError>,
     /// Fails if the result is no longer wanted.
     pub check_wanted: &'a dyn Fn() -> Result<(), RunError>,
 }
@@ -132,10 +133,7 @@ impl Comparison<'_> {
         written.bytes += self.store.put_piece(written.heads.len(), head, change)?;
         written.heads.push(head);
 
-        if written.bytes > self.bytes_max {
-            return Err(RunError::Blocked("the difference exceeds sql.held_changes_bytes_max".to_owned()));
-        }
-        Ok(())
+        (self.admit)(written.bytes)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Takes one switch through its phases, on a thread of its own.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,8 +14,9 @@ use parking_lot::Mutex;
 use super::compare::Comparison;
 use super::stored_state::StoredState;
 use crate::history::{Inherited, InheritedStore, Lineage, Subject, SwitchId};
+use crate::relation::StoredRelation;
 use crate::relation::links::REPLACED_KEPT;
-use crate::relation::shared::SharedView;
+use crate::resources::disk_budget::{Disk, DiskBudget};
 use crate::store::checkpoint::open_tables;
 use crate::store::state_dir::{has_checkpoint, remove_dir, remove_state};
 use crate::types::options::ViewOptions;
@@ -35,7 +37,7 @@ pub(super) struct Job {
     options: ViewOptions,
     phase: Mutex<Phase>,
     /// The relation for whose state it waits. `None` once it has chosen a checkpoint.
-    awaited: Mutex<Option<Arc<SharedView>>>,
+    awaited: Mutex<Option<Arc<StoredRelation>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +61,7 @@ pub(super) enum Earlier {
     Open(Tables),
     Closed(PathBuf),
     /// The relation still advances to the LSN before the switch.
-    Running(Arc<SharedView>),
+    Running(Arc<StoredRelation>),
 }
 
 impl Job {
@@ -73,7 +75,7 @@ impl Job {
     }
 
     /// Starts the thread. A state that does not run is kept before this returns.
-    pub fn start(self: &Arc<Self>, earlier: Earlier, new: Arc<SharedView>) -> Option<JoinHandle<()>> {
+    pub fn start(self: &Arc<Self>, earlier: Earlier, new: Arc<StoredRelation>) -> Option<JoinHandle<()>> {
         *self.phase.lock() = Phase::Keeping;
         self.await_state(&mut self.awaited.lock(), &new);
 
@@ -89,7 +91,7 @@ impl Job {
     }
 
     /// If it waits for the state of `old`, makes it wait for that of `new`.
-    pub fn redirect(&self, old: &Arc<SharedView>, new: &Arc<SharedView>) {
+    pub fn redirect(&self, old: &Arc<StoredRelation>, new: &Arc<StoredRelation>) {
         let mut awaited = self.awaited.lock();
         if awaited.as_ref().is_some_and(|awaited| Arc::ptr_eq(awaited, old)) {
             self.await_state(&mut awaited, new);
@@ -142,7 +144,7 @@ impl Job {
         matches!(*self.phase.lock(), Phase::Serving(since) if since.elapsed() >= time)
     }
 
-    fn run(&self, earlier: Earlier, first: &Arc<SharedView>) {
+    fn run(&self, earlier: Earlier, first: &Arc<StoredRelation>) {
         let mut new = Arc::clone(first);
         let computed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             self.keep(earlier)?;
@@ -181,7 +183,7 @@ impl Job {
     }
 
     /// The store of `old` with a checkpoint at `last`, or else with the latest one that it will take.
-    fn store_of(&self, old: &SharedView, last: Lsn) -> Result<Tables, RunError> {
+    fn store_of(&self, old: &StoredRelation, last: Lsn) -> Result<Tables, RunError> {
         old.stop_at(last);
         // A replaced view remains only this long for its other readers.
         let deadline = Instant::now() + REPLACED_KEPT;
@@ -191,11 +193,11 @@ impl Job {
             let wanted = if is_working && Instant::now() < deadline { last } else { last.min(*old.lsn.borrow()) };
             old.request(wanted);
 
-            let tables = old.published.read().as_ref().map(|published| published.tables.clone());
+            let tables = old.states.read().as_deref().map(|published| published.tables.clone());
             let stored = match tables {
                 Some(tables) if old.is_stored_at(wanted) || Instant::now() > deadline + REPLACED_KEPT => Ok(tables),
                 Some(_) => Err(RunError::Reopen("it has no checkpoint yet".to_owned())),
-                None => self.open_state(&self.dir.join("../..").join(&old.state)),
+                None => self.open_state(&self.dir.join("../..").join(&old.state_name)),
             };
             match stored {
                 Err(RunError::Reopen(_)) => self.pause(POLL_INTERVAL)?,
@@ -205,7 +207,7 @@ impl Job {
     }
 
     /// `None` if the relation has continued with the earlier state. `new` gets the relation whose state it has chosen.
-    fn compute(&self, new: &mut Arc<SharedView>) -> Result<Option<Inherited>, RunError> {
+    fn compute(&self, new: &mut Arc<StoredRelation>) -> Result<Option<Inherited>, RunError> {
         let subject = self.subject().ok_or(RunError::Stopped)?;
         let earlier_name = subject.earlier.as_deref().unwrap_or_default();
         let earlier =
@@ -222,27 +224,47 @@ impl Job {
         let topics = new.all_topics();
         self.lineage.update(self.id, |switch| Arc::make_mut(&mut switch.subject).topics.extend(topics));
         let subject = self.subject().ok_or(RunError::Stopped)?;
-        let bytes_max = if subject.is_required { usize::MAX } else { self.options.held_bytes_max };
-        let comparison = Comparison { store: self.open_store()?, bytes_max, check_wanted: &|| self.check_wanted() };
+        let budget = RefCell::new(DiskBudget::new(0, crate::types::phase::Phase::Building));
+        let admit = |bytes: usize| self.admit(&mut budget.borrow_mut(), bytes, subject.is_required);
+        let comparison = Comparison { store: self.open_store()?, admit: &admit, check_wanted: &|| self.check_wanted() };
         comparison.run(&subject, &earlier, (&state, lsn_min)).map(Some)
     }
 
+    /// Decides whether a difference of `bytes` may grow. One that a sink requires has no limit, and waits for disk space.
+    fn admit(&self, budget: &mut DiskBudget, bytes: usize, is_required: bool) -> Result<(), RunError> {
+        if !is_required && bytes > self.options.held_bytes_max {
+            return Err(RunError::Blocked("the difference exceeds sql.held_changes_bytes_max".to_owned()));
+        }
+        while budget.admit(Disk { dir: &self.dir, options: &self.options }, bytes as u64, 0).is_err() {
+            if !is_required {
+                return Err(RunError::Blocked("the disk has no room for the difference".to_owned()));
+            }
+            if daybook_handle::is_new_error(&format_args!("disk of {}", self.dir.display())) {
+                tracing::error!(
+                    "the difference for a sink with load = 'false' waits for disk space; free some, or drop the sink"
+                );
+            }
+            self.pause(self.options.retry_pause)?;
+        }
+        Ok(())
+    }
+
     /// Waits until the awaited relation has a checkpoint from `at` on. Returns it, and the first LSN that readers may use.
-    fn choose_new_state(&self, new: &mut Arc<SharedView>, at: Lsn) -> Result<(StoredState, Lsn), RunError> {
+    fn choose_new_state(&self, new: &mut Arc<StoredRelation>, at: Lsn) -> Result<(StoredState, Lsn), RunError> {
         loop {
             *new = self.awaited.lock().clone().expect("only this function ends the wait");
             let lsn_min = at.max(new.named_since());
             new.stop_at(lsn_min);
             new.request(new.shard.applied());
 
-            let guard = new.published.read();
-            let lsn_min = guard.as_ref().map_or(lsn_min, |published| lsn_min.max(published.window.erased_at));
-            let readable = new.readable(guard.as_ref(), lsn_min).ok().filter(|_| new.current_links().is_some());
+            let guard = new.states.read();
+            let lsn_min = guard.as_deref().map_or(lsn_min, |published| lsn_min.max(published.window.erased_at));
+            let readable = new.readable(guard.as_deref(), lsn_min).ok().filter(|_| new.current_links().is_some());
             let is_readable = readable.is_some();
             let stored = readable.filter(|_| new.is_stored_at(lsn_min)).map(|published| published.tables.snapshot());
             drop(guard);
 
-            let state = stored.map(|tables| StoredState::open(&tables, &new.state, &self.options)).transpose()?;
+            let state = stored.map(|tables| StoredState::open(&tables, &new.state_name, &self.options)).transpose()?;
             if let Some(state) = state.flatten().filter(|state| state.is_exact && state.lsn >= lsn_min)
                 && self.awaited.lock().take_if(|awaited| Arc::ptr_eq(awaited, new)).is_some()
             {
@@ -258,7 +280,7 @@ impl Job {
     }
 
     /// Begins to serve the changes, or removes the switch. Either way, the readers of `new` wait no longer.
-    fn end(&self, computed: Result<Option<Inherited>, RunError>, new: &SharedView) {
+    fn end(&self, computed: Result<Option<Inherited>, RunError>, new: &StoredRelation) {
         *self.awaited.lock() = None;
         let mut phase = self.phase.lock();
         match (computed, *phase) {
@@ -283,8 +305,8 @@ impl Job {
         new.wake_readers();
     }
 
-    fn await_state(&self, awaited: &mut Option<Arc<SharedView>>, new: &Arc<SharedView>) {
-        self.lineage.update(self.id, |switch| Arc::make_mut(&mut switch.subject).input.clone_from(&new.state));
+    fn await_state(&self, awaited: &mut Option<Arc<StoredRelation>>, new: &Arc<StoredRelation>) {
+        self.lineage.update(self.id, |switch| Arc::make_mut(&mut switch.subject).input.clone_from(&new.state_name));
         *awaited = Some(Arc::clone(new));
     }
 

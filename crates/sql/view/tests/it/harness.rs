@@ -190,7 +190,7 @@ impl Node {
     /// Creates a view that reads the topics of its tables, like a replacement whose transaction has changed them.
     pub async fn view_of_topics(&self, text: &str) {
         let create = CreateView::parse(text).unwrap();
-        let checked = self.views.check(&create).unwrap();
+        let checked = self.views.checker().check(&create).unwrap();
         let kind = DefinitionKind::MaterializedView;
         let definition = daybook_handle::Definition::new(kind, create.name.clone(), checked.text(text), Lsn(0));
         let mut binding = CatalogItem::new(definition).binding().unwrap().clone();
@@ -207,7 +207,7 @@ impl Node {
 
     async fn create_view(&self, text: &str, wait: bool) -> ViewHandle {
         let create = CreateView::parse(text).unwrap();
-        let checked = self.views.check(&create).unwrap();
+        let checked = self.views.checker().check(&create).unwrap();
         let kind = DefinitionKind::MaterializedView;
         let lsn = self.define(kind, create.name.clone(), &checked.text(text), checked.uses).await;
         let view = self.views.view(&create.name).unwrap();

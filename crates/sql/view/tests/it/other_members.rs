@@ -60,7 +60,8 @@ async fn the_view_is_corrected_and_its_subscriptions_end() {
     node.append(clicks, 0, &[("", Some("{}")); 3]).await;
     node.view("CREATE MATERIALIZED VIEW seen AS SELECT count(*) AS n FROM clicks").await;
     let other: Arc<dyn OtherMembers> = Arc::new(Dumped(node.views.dump(None).await.unwrap().collect()));
-    let report = MemberReport { views: node.views.reports().into_iter().collect(), ..MemberReport::default() };
+    let report =
+        MemberReport { views: node.views.locator().reports().into_iter().collect(), ..MemberReport::default() };
 
     node.shard.set_member_reports([(OTHER, report.clone())].into());
     node.propose(TrimPartition { partition: id(clicks, 0), to: Some(Offset(2)) }.into()).await;

@@ -30,7 +30,7 @@ async fn trim(node: &Node, topic: TopicId, to: i64) {
 /// What retention keeps on a single node.
 fn held(node: &Node) -> HeldOffsets {
     let holds = RetentionHolds::default();
-    holds.set_own(node.views.stored_offsets());
+    holds.set_own(daybook_view::stored_offsets(&node.views));
     let copies = Copies {
         this_node: node.shard.node(),
         members: Vec::new(),

@@ -151,7 +151,7 @@ async fn invalid_views_are_refused_with_the_cause() {
     let node = Node::start(options()).await;
     node.topic("orders", 1).await;
     node.table(ORDERS).await;
-    let refused = |text: &str| node.views.check(&CreateView::parse(text).unwrap()).unwrap_err().to_string();
+    let refused = |text: &str| node.views.checker().check(&CreateView::parse(text).unwrap()).unwrap_err().to_string();
     let view = |select: &str| format!("CREATE MATERIALIZED VIEW v AS {select}");
     assert!(refused(&view("SELECT now() AS t FROM orders")).contains("now"));
     assert!(refused(&view("SELECT nothing FROM orders")).contains("nothing"));

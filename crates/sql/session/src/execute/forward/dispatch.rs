@@ -157,7 +157,7 @@ fn locate(shared: &EngineContext, input: &Arc<CatalogItem>) -> Location {
     }
     drop(locations);
 
-    let location = shared.views.location(input);
+    let location = shared.views.locator().location(input);
     let known = KnownLocation { location: location.clone(), altered: input.altered, found_at: Instant::now() };
     shared.members.locations.lock().insert(input.id, known);
     location

@@ -21,7 +21,7 @@ use daybook_connector_statements::sink::{SinkDefinition, SinkInput};
 use daybook_query::{CreateView, SqlError, StoredQuery};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, query_of_sink, stored_text};
 use daybook_text::sqlstate;
-use daybook_view::Views;
+use daybook_view::{SinkPlanner, Views};
 
 use super::tables::{warnings_about_tables, with_bound_options};
 use super::{check_sink, defined_sink, refuse_lost_position, sink_control, without_position};
@@ -202,20 +202,21 @@ fn bind_sink(session: &mut SessionState, sink: &SinkDefinition, has_new_input: b
     let view = view_of_sink(session, &views, &sink).map_err(without_position)?;
     let reads_records = view.is_none() && has_query(&sink, &session.definitions());
     if reads_records && has_new_input {
-        views.bind_hidden_events(&mut sink).map_err(without_position)?;
+        views.sink_planner().bind_hidden_events(&mut sink).map_err(without_position)?;
     }
-    sink.bound.topic = if view.is_some() { None } else { views.topic_of_query(&sink)? };
+    sink.bound.topic = if view.is_some() { None } else { views.sink_planner().topic_of_query(&sink)? };
 
     uses.extend(view.as_ref().map(|view| view.create.name.clone()));
     Ok(BoundSink { sink, uses, view })
 }
 
 fn view_of_sink(session: &SessionState, views: &Views, sink: &SinkDefinition) -> Result<Option<OwnView>, SqlError> {
-    let Some(select) = views.view_needed_by(sink)? else { return Ok(None) };
+    let Some(select) = views.sink_planner().view_needed_by(sink)? else { return Ok(None) };
     let name = sink.view_name();
     let view = CreateView::materialized(&name, &StoredQuery::new(&select).with_scope(sink.scope.clone()))?;
 
-    let checked = session.shared.views.check_for_sink(&view, session.definitions(), sink.requires_appends())?;
+    let checked =
+        session.shared.views.checker().check_for_sink(&view, session.definitions(), sink.requires_appends())?;
     // A query that reads all versions of a table's rows is refused if compaction has removed some. An existing view may
     // keep its state, and then does not read them again. Otherwise its commit makes this check.
     if !session.settings.partial_history() && session.definitions().get(&name).is_none() {
@@ -256,7 +257,7 @@ fn refuse_uncommitted_tables(definitions: &SqlCatalog, item: &CatalogItem) -> Re
     let sink = item.sink()?;
     let mut inputs = definitions.tables_of_sink(sink);
     inputs.extend(definitions.named_input(sink).cloned());
-    if Views::reads_records(sink, definitions) {
+    if SinkPlanner::reads_records(sink, definitions) {
         inputs.extend(item.uses.iter().filter_map(|name| definitions.get(name)).cloned());
     }
 

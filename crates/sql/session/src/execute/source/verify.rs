@@ -299,7 +299,9 @@ async fn read_both_sides(
     let views = session.shared.views.clone();
     let expected = expected.clone();
     let replay = move || -> Result<RangeChecksums, SqlError> {
-        views.replay_table(&expected, &cut, check_interruption, |rows| checksums.add(Side::Expected, rows))?;
+        daybook_view::replay_table(&views, &expected, &cut, check_interruption, |rows| {
+            checksums.add(Side::Expected, rows)
+        })?;
         Ok(checksums)
     };
     let replayed = tokio::task::spawn_blocking(daybook_account::inherit(replay)).await;

@@ -177,10 +177,10 @@ impl Input {
 
 pub(super) fn ended(error: &SubscriptionError) -> SqlError {
     match error {
-        SubscriptionError::FellBehind { .. } | SubscriptionError::Erased { .. } | SubscriptionError::TooLarge { .. } => {
-            SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
-                .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error")
-        }
+        SubscriptionError::FellBehind { .. }
+        | SubscriptionError::Erased { .. }
+        | SubscriptionError::TooLarge { .. } => SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, error.to_string())
+            .with_hint("SUBSCRIBE … WITH (RESUME) sends the current rows instead of this error"),
         SubscriptionError::ColumnChanged { .. } => {
             SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string()).with_hint("subscribe again")
         }

@@ -289,7 +289,8 @@ async fn set_nullable(
 
 fn forbids_null(condition: &str, column: &str) -> bool {
     let tests_column = |tested: &Expr| matches!(tested, Expr::Identifier(_)) && columns_of(condition).contains(column);
-    parse_expression(condition).is_ok_and(|condition| matches!(condition, Expr::IsNotNull(tested) if tests_column(&tested)))
+    parse_expression(condition)
+        .is_ok_and(|condition| matches!(condition, Expr::IsNotNull(tested) if tests_column(&tested)))
 }
 
 async fn refuse_nulls(session: &mut SessionState, table: &TableDefinition, at: usize) -> Result<(), SqlError> {

@@ -31,7 +31,7 @@ use daybook_table::write::{Encoded, WritableTable};
 use daybook_table::{Column, Envelope, Relation, RelationTable, SkippedRecords, TableDefinition};
 use daybook_text::{is_temporary, sqlstate, written_name};
 use daybook_types::{TimestampMs, TopicId};
-use daybook_view::Views;
+use daybook_view::SinkPlanner;
 use futures::TryStreamExt;
 
 use super::append_only::{append_only, check_removable};
@@ -190,7 +190,7 @@ pub(super) fn refuse_truncate_of_read_topic(
 /// Names a sink that appends the rows of `table`, or of a query over it.
 fn appending_sink(privileges: &Privileges, definitions: &SqlCatalog, table: &str) -> Option<String> {
     let is_appending = |user: &&Arc<CatalogItem>| {
-        user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| Views::appends(sink, definitions))
+        user.kind == DefinitionKind::Sink && user.sink().is_ok_and(|sink| SinkPlanner::appends(sink, definitions))
     };
     let dependents = definitions.dependents(table);
     let sink = dependents.iter().filter_map(|name| definitions.get(name)).find(is_appending)?;

@@ -137,7 +137,9 @@ pub(crate) fn reads_of_views(shared: &EngineContext, uses: &Uses) -> ViewReads {
         let is_erased = |topic: &str, read_at: Lsn| {
             catalog.topic(topic).is_some_and(|topic| shard.erasures().last_of(topic.id) > read_at)
         };
-        if from.iter().any(|(topic, _, read_at)| is_erased(topic, read_at)) && shared.views.awaits_erasure(name) {
+        if from.iter().any(|(topic, _, read_at)| is_erased(topic, read_at))
+            && daybook_view::erasure::awaits_erasure(&shared.views, name)
+        {
             reads.outdated_view = Some(name.clone());
         }
     }
@@ -171,7 +173,7 @@ fn add_quoted_records(shared: &EngineContext, transaction: &mut Transaction) {
     for status in sinks {
         let sink = shared.definitions().get(&status.name).cloned();
         if let Some(Ok(sink)) = sink.as_ref().map(|sink| sink.sink()) {
-            views.extend(shared.views.views_of_sink(sink));
+            views.extend(shared.views.sink_planner().views_of_sink(sink));
         }
 
         let catalog = shared.shard.catalog();

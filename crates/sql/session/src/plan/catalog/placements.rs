@@ -37,6 +37,6 @@ pub(super) fn placements(names: &SessionNames) -> SystemTable {
                 rounded(copy.lag_ms.filter(|_| shows_lag).map(|lag_ms| lag_ms as f64 / 1000.0)),
             ])
         };
-        Ok(names.shared.views.copies().into_iter().filter_map(row).collect())
+        Ok(names.shared.views.locator().copies().into_iter().filter_map(row).collect())
     })
 }

@@ -14,7 +14,7 @@ use daybook_connector_statements::sink::{SinkDefinition, SinkInput, SinkState, S
 use daybook_handle::DefinitionKind;
 use daybook_query::StoredQuery;
 use daybook_sql_catalog::{CatalogItem, query_of_sink};
-use daybook_view::Views;
+use daybook_view::SinkPlanner;
 
 use super::source_omissions::notice_for_sink;
 use super::system_table::{Row, SystemTable, bigint, moment, number, text, texts, time};
@@ -138,6 +138,6 @@ pub(super) fn sees_values(names: &SessionNames, sink: &SinkDefinition) -> bool {
 
     privileges.identity.is_administrator()
         || privileges.permits(Operation::Read, Resource::sink(&sink.name))
-            && (!Views::reads_records(sink, &names.shared.definitions())
+            && (!SinkPlanner::reads_records(sink, &names.shared.definitions())
                 || query_of_sink(sink).is_none_or(reads_inputs))
 }

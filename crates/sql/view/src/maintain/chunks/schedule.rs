@@ -21,8 +21,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use daybook_table::column_cache::{CachedRelation, ChunkSet, SetIdentity, WorkStatus};
 
+use crate::relation::StoredRelation;
 use crate::relation::links::Role;
-use crate::relation::shared::SharedView;
 use crate::state::chunks::RelationChunks;
 use crate::state::chunks::range_chunks::ChunksById;
 
@@ -32,7 +32,7 @@ const LOAD_CHUNK_DIVISOR: usize = 2;
 impl RelationChunks {
     /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
     /// caller must hold no lock.
-    pub fn maintain(self: &Arc<Self>, shared: &Arc<SharedView>, bytes_max: usize) {
+    pub fn maintain(self: &Arc<Self>, shared: &Arc<StoredRelation>, bytes_max: usize) {
         let mut ranges = self.ranges.lock();
         let has_dropped = ranges.limit_memory(bytes_max);
         let has_large_logs = ranges.has_large_logs();
@@ -59,7 +59,7 @@ impl RelationChunks {
 
     /// If a table has gained many rows, requests the work that writes its chunks when that load has ended. The caller must
     /// hold no lock.
-    pub fn notice_load(self: &Arc<Self>, shared: &Arc<SharedView>) {
+    pub fn notice_load(self: &Arc<Self>, shared: &Arc<StoredRelation>) {
         let options = self.cache.options();
         if !shared.is_table || options.is_immediate {
             return;
@@ -77,7 +77,7 @@ impl RelationChunks {
     }
 
     /// Requests the work that would make the next scan faster. The caller must hold no lock.
-    pub(crate) fn note_scan(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
+    pub(crate) fn note_scan(self: &Arc<Self>, shared: &Arc<StoredRelation>, set: &ChunkSet) {
         set.note_scan();
         let mut ranges = self.ranges.lock();
         ranges.note_scan();
@@ -89,7 +89,7 @@ impl RelationChunks {
         }
     }
 
-    fn request(self: &Arc<Self>, shared: &Arc<SharedView>, set: &ChunkSet) {
+    fn request(self: &Arc<Self>, shared: &Arc<StoredRelation>, set: &ChunkSet) {
         let chunks = Arc::downgrade(self);
         let shared = Arc::downgrade(shared);
         set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
@@ -99,7 +99,7 @@ impl RelationChunks {
     }
 
     /// `None` if the relation cannot use the cache now. That includes rows which may have an erased record.
-    pub(crate) fn cache_files(&self, shared: &SharedView) -> Option<ChunkSet> {
+    pub(crate) fn cache_files(&self, shared: &StoredRelation) -> Option<ChunkSet> {
         if self.cache.options().disk_bytes_max == 0 {
             return None;
         }
@@ -124,7 +124,7 @@ impl RelationChunks {
 }
 
 /// `None` unless the relation is the one that has its name now.
-fn cached_relation(shared: &SharedView) -> Option<CachedRelation> {
+fn cached_relation(shared: &StoredRelation) -> Option<CachedRelation> {
     let links = shared.links();
     links.id.filter(|_| matches!(links.role, Role::Current { .. })).map(CachedRelation::Definition)
 }

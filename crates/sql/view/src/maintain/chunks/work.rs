@@ -27,7 +27,7 @@ use hashbrown::HashSet;
 
 use crate::read::snapshot::Entries;
 use crate::read::store_ranges::open_ranges;
-use crate::relation::shared::{SharedView, Stop};
+use crate::relation::{Stop, StoredRelation};
 use crate::state::chunks::RelationChunks;
 use crate::state::chunks::change_log::{LaterChanges, NetChanges};
 use crate::state::chunks::load::LoadState;
@@ -56,7 +56,7 @@ struct BaseStart {
 
 impl RelationChunks {
     /// Deletes the chunks that no range uses, and does the most urgent task.
-    pub(crate) fn work(&self, shared: &SharedView, set: &ChunkSet) -> Result<WorkStatus, CacheError> {
+    pub(crate) fn work(&self, shared: &StoredRelation, set: &ChunkSet) -> Result<WorkStatus, CacheError> {
         let _working = self.working.lock();
         if !self.is_open_in(shared) {
             return Ok(WorkStatus::Done);
@@ -105,7 +105,7 @@ impl RelationChunks {
     /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
     fn write_base(
         &self,
-        shared: &SharedView,
+        shared: &StoredRelation,
         set: &ChunkSet,
         index: usize,
         task: Task,
@@ -145,10 +145,10 @@ impl RelationChunks {
     }
 
     /// `None` if the rows cannot be read now.
-    fn begin_base(&self, shared: &SharedView, index: usize) -> Option<BaseStart> {
-        let published = shared.published.read();
+    fn begin_base(&self, shared: &StoredRelation, index: usize) -> Option<BaseStart> {
+        let published = shared.states.read();
         let published = published
-            .as_ref()
+            .as_deref()
             .filter(|published| std::ptr::eq(&*published.chunks, self) && !published.awaits_erasure(&shared.shard))?;
 
         // A load is nearly always in the middle of a large step. Chunks do not depend on LSNs, so it need not be complete.
@@ -204,7 +204,7 @@ impl RelationChunks {
     /// loses its chunks.
     fn write_patch(
         &self,
-        shared: &SharedView,
+        shared: &StoredRelation,
         set: &ChunkSet,
         index: usize,
         chunks: &RangeChunks,
@@ -256,16 +256,16 @@ impl RelationChunks {
     }
 
     /// An idle relation takes no checkpoint unless it is woken.
-    fn note_new_chunk(&self, shared: &SharedView) {
+    fn note_new_chunk(&self, shared: &StoredRelation) {
         if !self.has_new_chunks.swap(true, Ordering::AcqRel) {
             shared.interest.wake(Lsn(0));
         }
     }
 
     /// False once the relation is stopping, because its last checkpoint can name chunks that the ranges no longer use.
-    fn is_open_in(&self, shared: &SharedView) -> bool {
+    fn is_open_in(&self, shared: &StoredRelation) -> bool {
         let is_running = shared.requests.stop() == Stop::Not;
-        is_running && shared.published.read().as_ref().is_some_and(|published| std::ptr::eq(&*published.chunks, self))
+        is_running && shared.states.read().as_deref().is_some_and(|published| std::ptr::eq(&*published.chunks, self))
     }
 }
 

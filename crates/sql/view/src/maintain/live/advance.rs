@@ -39,7 +39,7 @@ use super::Live;
 use super::input::NewRecords;
 use super::state::Unstored;
 use crate::maintain::upstream::Feed;
-use crate::relation::shared::Stop;
+use crate::relation::Stop;
 use crate::resources::wake_ups::TICK;
 use crate::state::step::{Goal, StepBuffer, WithheldRow};
 use crate::types::phase::Phase;
@@ -391,7 +391,7 @@ impl Live<'_> {
     fn needs_new_state(&self, is_partial: bool) -> bool {
         let is_retry = self.phase.was_exact() && self.input.position().lsn < *self.context.earliest_step_end.lock();
         let has_failing_rows =
-            self.context.shared.published.read().as_ref().is_some_and(|published| published.failing.count() > 0);
+            self.context.shared.states.read().as_deref().is_some_and(|published| published.failing.count() > 0);
         self.reads_only_stored_rows() && is_retry && (is_partial || has_failing_rows)
     }
 

@@ -19,8 +19,8 @@ use daybook_types::Lsn;
 
 use super::Live;
 use crate::plan::view_input::ViewInput;
+use crate::relation::StoredRelation;
 use crate::relation::failure_history::Period;
-use crate::relation::shared::SharedView;
 
 /// For the number of an upstream view and some of its rows, the rows of the result that they affect. It has the answers of
 /// the last step, because a row usually fails for many steps.
@@ -63,7 +63,7 @@ impl Live<'_> {
         }
     }
 
-    fn periods_of(&self, view: &SharedView, planned: &ViewInput, from: Lsn, lsn: Lsn) -> Vec<Period> {
+    fn periods_of(&self, view: &StoredRelation, planned: &ViewInput, from: Lsn, lsn: Lsn) -> Vec<Period> {
         if !view.status.failures().has_had_unfit_rows() {
             return view.failure_periods(from..=lsn, false, None);
         }
@@ -83,7 +83,7 @@ impl Live<'_> {
 }
 
 /// The upstream relation can have got other columns since the plan was made.
-fn as_planned(rows: &AffectedRows, view: &SharedView, input: &ViewInput) -> AffectedRows {
+fn as_planned(rows: &AffectedRows, view: &StoredRelation, input: &ViewInput) -> AffectedRows {
     let planned = input.table.schema();
     rows.renumbered(|column| {
         planned.fields().iter().position(|field| {

@@ -38,7 +38,7 @@ use self::clock::RequestedTick;
 use crate::maintain::run_context::RunContext;
 use crate::maintain::sink_marks::Marks;
 use crate::maintain::upstream::Upstreams;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::state::contained_events::ContainedEvents;
 use crate::state::failing_rows::{FailingRecord, InputOffsets};
 use crate::state::step::{StepBuffer, table_name};
@@ -168,7 +168,7 @@ impl<'a> LiveInput<'a> {
     }
 
     /// The views and tables whose rows are the input at the position.
-    pub fn upstream_relations(&self) -> Vec<Arc<SharedView>> {
+    pub fn upstream_relations(&self) -> Vec<Arc<StoredRelation>> {
         let spans = self.upstreams.spans(&self.context.shared.links(), self.position.lsn);
         spans.into_iter().map(|span| span.view).collect()
     }
@@ -488,7 +488,7 @@ impl<'a> LiveInput<'a> {
     pub fn repeats_steps(&self) -> bool {
         let shared = &self.context.shared;
         self.context.definition.keeps_every_lsn
-            || self.position.lsn < self.opened_at.max(shared.latest_hold()) && shared.held_after().is_some()
+            || self.position.lsn < self.opened_at.max(shared.holders.latest()) && shared.held_after().is_some()
     }
 
     /// The first LSN from which the relation can repeat its steps one by one, if it has to skip up to there. After a

@@ -1,8 +1,8 @@
 //! Applies the changes that the operators of a table or view have computed to everything that readers see: the rows,
 //! their indexes, the `window` of recent changes, and the list of rows for which the query fails.
 //!
-//! These parts must always agree with each other, so they are in one value, `Published`, behind the lock
-//! `SharedView::published`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
+//! These parts must always agree with each other, so they are in one value, `State`, behind the lock
+//! `StoredRelation::published`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
 //! `goal`).
 //!
 //! For example, a write at LSN 105 raises a total from 10 to 12. Under one write lock, `publish_step` replaces that
@@ -25,19 +25,19 @@ use bytes::{Buf, Bytes};
 use daybook_dataflow::{AffectedRows, Dataflow, Failure, ZBatch};
 use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::Lsn;
-use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{MappedRwLockReadGuard, MappedRwLockWriteGuard};
 
 use crate::history::{Change, Shortened, Window, new_history};
 use crate::maintain::index_builder::IndexBuilder;
 use crate::maintain::run_context::RunContext;
 use crate::maintain::sink_marks::Marks;
 use crate::plan::compiled::with_output_types;
+use crate::relation::Stop;
 use crate::relation::failure_history::FailureHistory;
-use crate::relation::shared::Stop;
+use crate::state::State;
 use crate::state::chunks::RelationChunks;
 use crate::state::failing_rows::{FailingRecord, FailingRows};
 use crate::state::index::{IndexKey, Indexes};
-use crate::state::published::Published;
 use crate::state::result::ResultRows;
 use crate::state::sink_outbox::Outbox;
 use crate::state::step::{Goal, StepBuffer};
@@ -93,7 +93,7 @@ impl<'a> LiveOutput<'a> {
         let cache = &context.options.column_cache;
         let chunks = RelationChunks::open(cache, &context.compiled.all_inputs, meta, &codec, progress, erased)?;
 
-        let published = Published {
+        let published = State {
             tables: tables.clone(),
             codec: Arc::clone(&codec),
             result,
@@ -120,7 +120,7 @@ impl<'a> LiveOutput<'a> {
             failures.note_unfit_rows(table, Lsn(0), lsn);
         }
         *context.shared.status.failures() = failures;
-        *context.shared.published.write() = Some(published);
+        context.shared.states.publish(published);
         Ok(Self {
             context,
             codec,
@@ -199,25 +199,25 @@ impl<'a> LiveOutput<'a> {
         let context = self.context;
         let has_queries = !context.is_temporary && !context.definition.has_outbox;
         let published = self.read();
-        if !has_queries || !published.is_exact || goal.cut.lsn <= published.lsn || context.shared.frozen.is_in_step() {
+        if !has_queries || !published.is_exact || goal.cut.lsn <= published.lsn || context.shared.states.is_in_step() {
             return Ok(());
         }
 
         let frozen = published.frozen()?;
         drop(published);
-        context.shared.frozen.begin_step(frozen, context.all_topics(), goal.cut.lsn);
+        context.shared.states.begin_step(frozen, context.all_topics(), goal.cut.lsn);
         Ok(())
     }
 
     /// Call it when the rows are readable after a step.
     pub fn end_step(&self) {
-        let frozen = &self.context.shared.frozen;
-        if !frozen.is_in_step() {
+        let states = &self.context.shared.states;
+        if !states.is_in_step() {
             return;
         }
 
         // New queries must see the writes of clients, so only the state before a step of a source remains useful.
-        if self.context.compiled.has_captured_input() { frozen.end_step() } else { frozen.clear() }
+        if self.context.compiled.has_captured_input() { states.end_step() } else { states.clear_frozen() }
     }
 
     /// Completes a step that began after the LSN `after`, and ends at `position`. `phase` is that before this call.
@@ -280,7 +280,7 @@ impl<'a> LiveOutput<'a> {
         match phase {
             // The step corrects the rows of an LSN that is already published.
             Phase::Exact if lsn <= after => {
-                self.context.shared.frozen.clear();
+                self.context.shared.states.clear_frozen();
                 published.window.restart(lsn);
                 published.view_history = new_history();
             }
@@ -326,13 +326,16 @@ impl<'a> LiveOutput<'a> {
 
     /// Removes the changes that are no longer needed. Call it in each tick.
     pub fn trim_changes(&mut self) {
-        self.context.shared.trim_frozen();
+        let shared = &self.context.shared;
+        if shared.states.has_frozen() {
+            shared.states.trim_frozen(shared.held_after(), &shared.pinned.lsns(), &shared.shard);
+        }
         self.has_changed |= self.context.shared.trim_changes(self.context.now());
     }
 
     /// Whether it has something to store, or changes to remove when its readers have advanced.
     pub fn has_work(&self) -> bool {
-        self.has_changed || self.read().window.held.bytes() > 0 || !self.context.shared.frozen.is_empty()
+        self.has_changed || self.read().window.held.bytes() > 0 || self.context.shared.states.has_frozen()
     }
 
     pub fn take_changed(&mut self) -> bool {
@@ -453,7 +456,7 @@ impl<'a> LiveOutput<'a> {
     }
 
     /// Changes the rows and the indexes, and leaves them unreadable.
-    fn apply(&self, changes: &EncodedChanges) -> Result<MappedRwLockWriteGuard<'a, Published>, RunError> {
+    fn apply(&self, changes: &EncodedChanges) -> Result<MappedRwLockWriteGuard<'a, State>, RunError> {
         let hold = self.context.shared.held_after();
         let mut guard = self.write();
         let published = &mut *guard;
@@ -468,18 +471,18 @@ impl<'a> LiveOutput<'a> {
         Ok(guard)
     }
 
-    fn read(&self) -> MappedRwLockReadGuard<'a, Published> {
-        RwLockReadGuard::map(self.context.shared.published.read(), |published| published.as_ref().expect(IS_OPEN))
+    fn read(&self) -> MappedRwLockReadGuard<'a, State> {
+        self.context.shared.states.read().expect(IS_OPEN)
     }
 
-    fn write(&self) -> MappedRwLockWriteGuard<'a, Published> {
-        RwLockWriteGuard::map(self.context.shared.published.write(), |published| published.as_mut().expect(IS_OPEN))
+    fn write(&self) -> MappedRwLockWriteGuard<'a, State> {
+        self.context.shared.states.write().expect(IS_OPEN)
     }
 }
 
 impl Drop for LiveOutput<'_> {
     /// The store is about to be opened again, replaced or removed.
     fn drop(&mut self) {
-        self.context.shared.frozen.clear();
+        self.context.shared.states.clear_frozen();
     }
 }

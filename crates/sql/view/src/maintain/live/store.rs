@@ -24,8 +24,8 @@ use super::Live;
 use super::input::LiveInput;
 use super::output::LiveOutput;
 use super::state::{LiveState, Unstored};
-use crate::maintain::disk_budget::DiskBudget;
 use crate::maintain::run_context::RunContext;
+use crate::resources::disk_budget::DiskBudget;
 use crate::state::contained_events::ContainedEvents;
 use crate::state::table::StoredTable;
 use crate::store::checkpoint::{
@@ -188,7 +188,7 @@ impl<'a> Live<'a> {
         // A first build that stops while it loads the rows of its upstreams cannot continue there. Its state is then
         // useless, and may be removed to free the disk.
         let discards_state = !self.phase.was_exact() && !self.input.upstreams().can_continue();
-        let admitted = self.disk.admit(self.context, self.state.tables().disk_bytes(), batch.bytes() as u64);
+        let admitted = self.disk.admit(self.context.disk(), self.state.tables().disk_bytes(), batch.bytes() as u64);
         admitted.map_err(|shortage| shortage.into_error(discards_state))
     }
 

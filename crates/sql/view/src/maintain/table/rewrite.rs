@@ -49,7 +49,7 @@ impl RunContext {
     /// Makes the stored state fit the definition, the topic and the erasures of the table. Blocks.
     pub fn rewrite_table(&self) -> Result<(), RunError> {
         let table = self.compiled.table().expect("only a table is rewritten");
-        *self.shared.published.write() = None;
+        self.shared.states.withdraw();
         self.shared.set_state(ViewState::Opening);
 
         let old = open_tables(&self.dir, &self.options)?;

@@ -18,7 +18,8 @@ use super::projection::Projection;
 use crate::history::Piece;
 use crate::maintain::run_context::RunContext;
 use crate::read::scan::ColumnRows;
-use crate::relation::shared::SharedView;
+use crate::read::snapshot::Snapshot;
+use crate::relation::StoredRelation;
 use crate::store::difference::difference;
 use crate::store::row_codec::RowCodec;
 use crate::types::error::SnapshotError;
@@ -38,7 +39,7 @@ pub(super) enum FeedRows {
 
 /// An uninterrupted sequence of changes, and the relation that has it.
 pub(crate) struct History {
-    pub(super) view: Arc<SharedView>,
+    pub(super) view: Arc<StoredRelation>,
     /// A view gets a new codec whenever it opens its state.
     pub(super) opening: Arc<RowCodec>,
     pub(super) id: u64,
@@ -67,8 +68,11 @@ impl Feed {
     /// Compares the rows at `lsn` with the consumed ones. `None` if they cannot be read.
     pub(super) fn of_snapshots(history: History, lsn: Lsn) -> Option<Self> {
         let columns = || history.projection.scanned_columns();
-        let held = || Some(ColumnRows { lsn, batches: Box::new(history.view.held_snapshot(lsn)?.project(columns())) });
-        let scan = || history.view.scan_columns(lsn, columns()).ok().or_else(held);
+        let held = || {
+            let rows = Snapshot::of_current_state(&history.view, lsn).ok()?.held_rows()?;
+            Some(ColumnRows { lsn, batches: Box::new(rows.project(columns())) })
+        };
+        let scan = || ColumnRows::scan(&history.view, lsn, columns()).ok().or_else(held);
         let rows = FeedRows::Snapshots(Box::new([scan()?, scan()?]));
         // The table can have been written again since `history` was read.
         history.view.is_opened_with(&history.opening).then_some(Self { history, rows })
@@ -87,7 +91,7 @@ impl Feed {
         match self.rows {
             FeedRows::Changes(_) => 0,
             FeedRows::Snapshots(_) => {
-                self.history.view.published.read().as_ref().map_or(0, |published| published.result.count())
+                self.history.view.states.read().as_deref().map_or(0, |published| published.result.count())
             }
         }
     }

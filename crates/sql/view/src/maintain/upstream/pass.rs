@@ -17,14 +17,14 @@ use daybook_types::Lsn;
 
 use super::{Upstream, Upstreams};
 use crate::history::{HistoryGap, Piece};
+use crate::relation::StoredRelation;
 use crate::relation::links::{Links, Role, UpstreamLink};
-use crate::relation::shared::SharedView;
 use crate::types::position::before;
 use crate::types::status::ViewState;
 
 /// An upstream view, and the first and last LSN at which it is the input.
 pub(crate) struct Span {
-    pub view: Arc<SharedView>,
+    pub view: Arc<StoredRelation>,
     pub first: Lsn,
     pub last: Lsn,
 }
@@ -71,7 +71,7 @@ impl Upstreams {
     pub fn changes(&self, spans: &[Span], from: Lsn, last: Lsn) -> Option<Vec<Piece>> {
         let mut changes = Vec::new();
         for (upstream, Span { view, .. }) in self.all.iter().zip(spans) {
-            changes.extend(upstream.changes(view, view.published.read().as_ref()?, from, last)?);
+            changes.extend(upstream.changes(view, view.states.read().as_deref()?, from, last)?);
         }
         Some(changes)
     }
@@ -79,9 +79,11 @@ impl Upstreams {
     /// Whether a step from `from` can end at `lsn`, now or when all have reached that LSN.
     pub fn can_stop_at(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         self.all.iter().zip(spans).all(|(upstream, Span { view, first, .. })| {
-            let guard = view.published.read();
-            let is_readable =
-                guard.as_ref().filter(|published| published.is_exact && published.lsn >= lsn).is_none_or(|published| {
+            let guard = view.states.read();
+            let is_readable = guard
+                .as_deref()
+                .filter(|published| published.is_exact && published.lsn >= lsn)
+                .is_none_or(|published| {
                     // A view can be read wherever its changes are held, and a table only within its window.
                     published.window.pieces_after(lsn).is_ok()
                         && (!view.is_table
@@ -95,9 +97,9 @@ impl Upstreams {
     pub fn are_unchanged(&self, spans: &[Span], from: Lsn, lsn: Lsn) -> bool {
         let is_known = |span: &Span| {
             span.view
-                .published
+                .states
                 .read()
-                .as_ref()
+                .as_deref()
                 .is_some_and(|published| lsn <= published.lsn && published.window.pieces_after(lsn).is_ok())
         };
         spans.iter().all(is_known) && self.changes(spans, from, lsn).is_some_and(|changes| changes.is_empty())
@@ -123,8 +125,8 @@ pub(crate) fn next_readable(spans: &[Span], mut lsn: Lsn) -> Lsn {
 /// The LSNs before and after a step in which an input has skipped `lsn`.
 fn skipping_step(spans: &[Span], lsn: Lsn) -> Option<(Lsn, Lsn)> {
     spans.iter().find_map(|span| {
-        let published = span.view.published.read();
-        match published.as_ref().filter(|published| published.is_exact)?.window.pieces_after(lsn).err()? {
+        let published = span.view.states.read();
+        match published.as_deref().filter(|published| published.is_exact)?.window.pieces_after(lsn).err()? {
             HistoryGap::Skipped { before, after } => Some((before, after)),
             _ => None,
         }

@@ -11,7 +11,7 @@ use datafusion::arrow::array::{Array, RecordBatch};
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 
 use crate::plan::view_input::ViewInput;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::types::columns::{batch_of, converted, key_names};
 use crate::types::run_error::{RunError, broken_invariant};
 
@@ -30,7 +30,7 @@ pub(super) struct Projection {
 impl Projection {
     /// Fails if `view` lacks a column. A materialized view is planned again or stalls before that, but a subscription to a
     /// replaced view is not. For that reason, the plan of a subscription also `needs_key`, if it reads all its columns.
-    pub fn new(input: &ViewInput, view: &SharedView, needs_key: bool) -> Result<Self, RunError> {
+    pub fn new(input: &ViewInput, view: &StoredRelation, needs_key: bool) -> Result<Self, RunError> {
         let ViewInput { key, read, .. } = input;
         let positions: Option<Vec<_>> =
             read.fields().iter().map(|field| input.position_in(view, field.name())).collect();

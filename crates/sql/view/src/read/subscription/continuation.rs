@@ -25,10 +25,10 @@ use daybook_types::Lsn;
 use super::{Subscription, Taken};
 use crate::history::{Change, Piece};
 use crate::read::subscription::route::Route;
+use crate::relation::StoredRelation;
 use crate::relation::holds::subscribers::Subscribers;
 use crate::relation::selection::RowSelection;
-use crate::relation::shared::SharedView;
-use crate::state::published::Published;
+use crate::state::State;
 use crate::store::row_codec::RowCodec;
 use crate::types::columns::{batch_of, nullable, with_columns};
 use crate::types::error::{SnapshotError, SubscriptionError};
@@ -61,15 +61,15 @@ impl Subscription {
     pub fn continuing(mut self, columns: Vec<usize>, has_effect: ChangeFilter) -> Self {
         // A subscription may begin only within the window, even if the table happens to hold older changes on disk.
         let is_retained =
-            self.view.published.read().as_ref().is_none_or(|published| published.window.oldest() <= self.at);
+            self.view.states.read().as_deref().is_none_or(|published| published.window.oldest() <= self.at);
         if !self.view.is_table || !is_retained {
             return self;
         }
 
-        let subscribers = self.view.subscribers();
+        let subscribers = self.view.holders.subscribers(&self.view);
         // The history of all columns changes with any of them.
-        let published = self.view.published.read();
-        match published.as_ref().filter(|_| self.cursor.history.is_some()) {
+        let published = self.view.states.read();
+        match published.as_deref().filter(|_| self.cursor.history.is_some()) {
             Some(published) if self.cursor.is_current(&self.view, published, &self.columns, self.at) == Ok(true) => {
                 self.cursor.follow(published, &columns);
             }
@@ -146,7 +146,7 @@ impl Subscription {
     }
 
     /// The next step, if the subscription can read it from disk: it is inherited, or a table holds it for its subscribers.
-    pub(super) fn next_held_step(&mut self, published: &Published, is_current: bool) -> Option<HeldStep> {
+    pub(super) fn next_held_step(&mut self, published: &State, is_current: bool) -> Option<HeldStep> {
         let begun = self.step.take().filter(|step| step.after == self.at);
         let is_held = self.continuation.is_some() && self.at < published.window.oldest();
         if begun.is_some() || is_current && !is_held {
@@ -220,7 +220,7 @@ impl Subscription {
 }
 
 /// The index in the run `next` of a column of the run `old`. `None` if it is gone, or can have values that it had not.
-fn position_in(next: &SharedView, old: &SharedView, column: usize) -> Option<usize> {
+fn position_in(next: &StoredRelation, old: &StoredRelation, column: usize) -> Option<usize> {
     let old = &old.table.as_ref()?.columns[column];
     next.table.as_ref()?.columns.iter().position(|new| {
         new.id == old.id

@@ -9,15 +9,15 @@ use daybook_types::Lsn;
 
 use super::Subscription;
 use crate::read::subscription::route::Route;
+use crate::relation::StoredRelation;
 use crate::relation::links::Role;
-use crate::relation::shared::SharedView;
 use crate::types::continuity::{Need, continues_with_whole_rows};
 use crate::types::error::SnapshotError;
 use crate::types::position::before;
 
 impl Subscription {
     /// The LSN of the switch and the new view, once the subscription has taken the last change of a replaced view.
-    pub(super) fn due_successor(&self) -> Option<(Lsn, Arc<SharedView>)> {
+    pub(super) fn due_successor(&self) -> Option<(Lsn, Arc<StoredRelation>)> {
         let links = self.view.links();
         match &links.role {
             // The view was dropped, and only its sink continues with another one.
@@ -28,7 +28,7 @@ impl Subscription {
     }
 
     /// Continues with the view `new`, which has had the name since `at`.
-    pub(super) fn move_to(&mut self, at: Lsn, new: Arc<SharedView>) -> Result<(), SnapshotError> {
+    pub(super) fn move_to(&mut self, at: Lsn, new: Arc<StoredRelation>) -> Result<(), SnapshotError> {
         if !continues_with_whole_rows([&self.view.schema, &new.schema], Need::TypeAndNotNull) || self.at >= at {
             return Err(self.view.replaced(at));
         }

@@ -15,22 +15,22 @@ use tokio::sync::Notify;
 use crate::history::Change;
 use crate::read::needed_rows::NeededRows;
 use crate::read::subscription::{Subscription, Taken};
+use crate::relation::StoredRelation;
 use crate::relation::cursor::Reader;
 use crate::relation::links::Role;
 use crate::relation::router::{Inbox, RouteId, Routes};
 use crate::relation::selection::RowSelection;
-use crate::relation::shared::SharedView;
 
 /// The entry of one subscription in the router. It is removed on drop.
 pub(crate) struct Route {
-    view: Arc<SharedView>,
+    view: Arc<StoredRelation>,
     id: RouteId,
     pub selection: RowSelection,
     changed: Arc<Notify>,
 }
 
 impl Route {
-    pub fn new(view: &Arc<SharedView>, selection: RowSelection) -> Self {
+    pub fn new(view: &Arc<StoredRelation>, selection: RowSelection) -> Self {
         let latest = *view.lsn.borrow();
         let reader = reader_after(view, latest);
 
@@ -95,7 +95,7 @@ impl Drop for Route {
     }
 }
 
-fn reader_after(view: &Arc<SharedView>, lsn: Lsn) -> Subscription {
+fn reader_after(view: &Arc<StoredRelation>, lsn: Lsn) -> Subscription {
     let reader =
         Subscription { needed: NeededRows::none(), ..Subscription::new(Arc::clone(view), lsn, Reader::Router) };
     reader.continuing(Vec::new(), Box::new(|_| true))

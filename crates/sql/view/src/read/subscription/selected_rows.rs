@@ -18,7 +18,7 @@ use daybook_types::Lsn;
 use crate::read::handle::ViewHandle;
 use crate::read::index_range::KeyRange;
 use crate::read::needed_rows::NeededRows;
-use crate::read::snapshot::Snapshot;
+use crate::read::snapshot::SnapshotRows;
 use crate::relation::selection::{RowSelection, decode};
 use crate::state::index::{IndexKey, KeyPart, LOOKUP_ROWS_MAX};
 use crate::store::row_codec::BATCH_BYTES;
@@ -30,7 +30,7 @@ pub struct SelectedRows {
     /// The rows that indexes have found.
     found: Vec<RecordBatch>,
     /// The remaining rows of the relation, if it has to be scanned.
-    scan: Option<Snapshot>,
+    scan: Option<SnapshotRows>,
     selection: Option<RowSelection>,
 }
 

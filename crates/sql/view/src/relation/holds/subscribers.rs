@@ -7,9 +7,8 @@
 //! A migration closes the table, and starts a new *run* of it with the new columns. This file also tells the
 //! subscriptions which run to continue with. `subscription/continuation.rs` is their side of both cases.
 //!
-//! A *step* takes the table from one LSN to a later one. This file extends `SharedView` (`shared.rs`), which one run
-//! shares with its readers. Its `holders` list all readers for which it keeps changes. A subscription is *continuing*
-//! if it has asked to survive these two cases.
+//! A *step* takes the table from one LSN to a later one. A subscription is *continuing* if it has asked to survive these
+//! two cases.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,25 +17,25 @@ use std::time::{Duration, Instant};
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 
 /// A large step is written in pieces. The table keeps it for this time after the last one.
 const LARGE_STEP_HELD: Duration = Duration::from_secs(60);
 
 /// Belongs to the continuing subscriptions of one table, and ends with the last of them.
 pub(crate) struct Subscribers {
-    latest_run: Mutex<Weak<SharedView>>,
+    latest_run: Mutex<Weak<StoredRelation>>,
     /// By the LSN after which each step began: the start of the window then, and the time of its last piece.
     large_steps: Mutex<BTreeMap<Lsn, (Lsn, Instant)>>,
 }
 
 impl Subscribers {
-    fn new(table: &Arc<SharedView>) -> Self {
+    pub(super) fn new(table: &Arc<StoredRelation>) -> Self {
         Self { latest_run: Mutex::new(Arc::downgrade(table)), large_steps: Mutex::default() }
     }
 
     /// The run that has the state of the table now. `None` if it is gone.
-    pub fn latest_run(&self) -> Option<Arc<SharedView>> {
+    pub fn latest_run(&self) -> Option<Arc<StoredRelation>> {
         self.latest_run.lock().upgrade()
     }
 
@@ -46,30 +45,14 @@ impl Subscribers {
         steps.retain(|_, (_, written)| written.elapsed() < LARGE_STEP_HELD);
         steps.values().map(|(oldest, _)| *oldest).min()
     }
-}
 
-impl SharedView {
-    /// What the continuing subscriptions of this table share. The first of them creates it.
-    pub(crate) fn subscribers(self: &Arc<Self>) -> Arc<Subscribers> {
-        let mut readers = self.holders.0.lock();
-        let subscribers = readers.subscribers.upgrade().unwrap_or_else(|| Arc::new(Subscribers::new(self)));
-        readers.subscribers = Arc::downgrade(&subscribers);
-        subscribers
+    pub(super) fn set_latest_run(&self, run: &Arc<StoredRelation>) {
+        *self.latest_run.lock() = Arc::downgrade(run);
     }
 
-    /// Holds the window and the step after the LSN `after` for the subscribers. Call it before each piece of that step.
-    pub(crate) fn hold_large_step(&self, after: Lsn) {
-        let Some(subscribers) = self.holders.0.lock().subscribers.upgrade() else { return };
-        let oldest = self.published.read().as_ref().map_or(after, |published| published.window.oldest());
-
+    /// Notes a piece of the step after the LSN `after`. The window begins at `oldest`.
+    pub(super) fn hold_large_step(&self, after: Lsn, oldest: Lsn) {
         let now = Instant::now();
-        subscribers.large_steps.lock().entry(after).or_insert((oldest, now)).1 = now;
-    }
-
-    /// Tells the subscribers which run continues with the state of this one. Call it before this one is closed.
-    pub(crate) fn pass_subscribers_to(&self, next: &Arc<Self>) {
-        let Some(subscribers) = self.holders.0.lock().subscribers.upgrade() else { return };
-        *subscribers.latest_run.lock() = Arc::downgrade(next);
-        next.holders.0.lock().subscribers = Arc::downgrade(&subscribers);
+        self.large_steps.lock().entry(after).or_insert((oldest, now)).1 = now;
     }
 }

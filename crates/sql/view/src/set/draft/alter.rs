@@ -180,7 +180,7 @@ impl Draft {
 
         let create = old.view()?.with_options(options)?;
 
-        self.views.check_options(&create, &*self.planner().shape_of(name, false)?, &self.definitions)?;
+        self.views.checker().check_options(&create, &*self.planner().shape_of(name, false)?, &self.definitions)?;
         self.store(&old, Binding::of(&old).text(&old.text_with(create.text(), old.scope())), old.uses.clone())
     }
 

@@ -88,9 +88,10 @@ impl Draft {
 
     /// What happens to the readers of the replaced `view` that cannot continue with the difference, for `daybook plan`.
     pub fn interruptions(&self, view: &CatalogItem) -> Vec<&'static str> {
-        let earlier = self.base.by_id(view.id).and_then(|stored| {
-            self.views.planner(Arc::clone(&self.base)).shape_of(&stored.name, true).ok()
-        });
+        let earlier = self
+            .base
+            .by_id(view.id)
+            .and_then(|stored| self.views.planner(Arc::clone(&self.base)).shape_of(&stored.name, true).ok());
         let Some((earlier, later)) = earlier.zip(self.planner().shape_of(&view.name, true).ok()) else {
             return Vec::new();
         };

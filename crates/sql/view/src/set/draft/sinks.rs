@@ -95,7 +95,12 @@ impl Draft {
     /// would then be a new one.
     pub(super) fn refuse_changed_keys(&self) -> Result<(), SqlError> {
         let key_of = |sink: &SinkDefinition, definitions: &Arc<SqlCatalog>| {
-            let plan = self.views.with_draft(Arc::clone(definitions)).plan_sink(sink, sink.input.select()?).ok()?;
+            let plan = self
+                .views
+                .with_draft(Arc::clone(definitions))
+                .sink_planner()
+                .plan_sink(sink, sink.input.select()?)
+                .ok()?;
             let columns = plan.keys.columns().iter().map(|column| plan.keys.schema().field(*column));
             let columns = columns.map(|field| Field::new(field.name(), field.data_type().clone(), true));
             Some(Schema::new(Vec::from_iter(columns)))

@@ -18,7 +18,7 @@ use daybook_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Placement, inputs_of, state_of};
-use crate::set::views::Views;
+use crate::set::placement::location::Locator;
 
 /// A table, a materialized view, an index or a sink on one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,11 +39,11 @@ pub struct PlacedCopy {
     pub lag_ms: Option<u64>,
 }
 
-impl Views {
+impl Locator<'_> {
     /// One entry for each member that has a definition or should have it, ordered by definition.
     pub fn copies(&self) -> Vec<PlacedCopy> {
-        let definitions = self.definitions();
-        let placement = self.placement();
+        let definitions = self.views.definitions();
+        let placement = self.views.placement();
         let members = self.reports_of_all();
 
         let mut copies = Vec::new();
@@ -63,7 +63,7 @@ impl Views {
 
     /// Has an entry for each member. That of this member is current.
     fn reports_of_all(&self) -> BTreeMap<NodeId, MemberReport> {
-        let shard = self.shard();
+        let shard = self.views.shard();
         let known = shard.member_reports();
         let report = |node| (node, known.get(&node).cloned().unwrap_or_default());
         let mut reports = BTreeMap::from_iter(shard.member_nodes().into_iter().map(report));

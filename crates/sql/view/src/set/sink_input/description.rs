@@ -21,7 +21,7 @@ use daybook_types::Lsn;
 use daybook_value::{Cells, Zone, write_text};
 
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 
 /// Describes the table or view `item`, whose columns the sink reads as `schema`.
 pub(super) fn described(sink: &SinkDefinition, item: &CatalogItem, schema: &Schema) -> TableDescription {
@@ -82,7 +82,7 @@ impl ViewHandle {
     /// The number of rows that are omitted because their primary key cannot be read, in this table or in the tables that
     /// this view reads.
     pub fn omitted_row_count(&self) -> u64 {
-        let count = |relation: &SharedView| Some(relation.published.read().as_ref()?.table.as_ref()?.omitted_rows);
+        let count = |relation: &StoredRelation| Some(relation.states.read().as_deref()?.table.as_ref()?.omitted_rows);
         self.shared.with_all_upstreams().iter().filter_map(|relation| count(relation)).sum()
     }
 }

@@ -77,7 +77,9 @@ impl KeyedView {
         let unreadable = |error| self.view.shared.unreadable(error);
         for batch in self.view.scan_from(self.latest(lsn_min)?, &[], BATCH_ROWS)?.batches {
             let rows = batch?.rows;
-            for (other, key) in other.of(&rows).map_err(unreadable)?.iter().zip(self.keys.of(&rows).map_err(unreadable)?) {
+            for (other, key) in
+                other.of(&rows).map_err(unreadable)?.iter().zip(self.keys.of(&rows).map_err(unreadable)?)
+            {
                 found.get_mut(other).into_iter().for_each(|keys| keys.push(key.clone()));
             }
         }

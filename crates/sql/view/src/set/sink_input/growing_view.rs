@@ -18,6 +18,8 @@ use daybook_types::Lsn;
 use super::keys::RowKeys;
 use crate::plan::compiled::Shape;
 use crate::read::handle::ViewHandle;
+use crate::read::outbox::with_outbox;
+use crate::set::erasure::imminent_replacement;
 use crate::set::views::Views;
 use crate::state::sink_batch_marks::{MarkedBatch, MarkedInput};
 use crate::state::sink_outbox::{BatchCursor, Outbox, RowsDigest};
@@ -53,24 +55,24 @@ impl GrowingView {
     /// Returns whether the view knows which rows were added after `mark`. It does not if it has combined writes before
     /// and after the mark into one update (*step*). Fails until it has reached that LSN.
     pub fn is_divided_at(&self, mark: Lsn) -> Result<bool, SnapshotError> {
-        self.view.shared.with_outbox(mark, |outbox| outbox.is_divided_at(mark))
+        with_outbox(&self.view.shared, mark, |outbox| outbox.is_divided_at(mark))
     }
 
     /// Whether the view has so many rows that it advances only when the sink delivers them or sets a mark.
     pub fn is_full(&self) -> bool {
-        self.view.shared.with_outbox(Lsn(0), |outbox| outbox.is_blocking).unwrap_or(false)
+        with_outbox(&self.view.shared, Lsn(0), |outbox| outbox.is_blocking).unwrap_or(false)
     }
 
     /// Decides whether a batch should begin at the mark `delivered`.
     pub fn next_batch(&self, delivered: Lsn) -> Result<NextBatch, SnapshotError> {
         // A *replacement* is a new state that is about to take the place of this view. It can do so only at a mark at
         // which it has ended a step. If `delivered` is no such mark, the sink must set a later one, even without rows.
-        let replacement = self.views.imminent_replacement(&self.view.name());
+        let replacement = imminent_replacement(&self.views, &self.view.name());
         let can_switch =
-            replacement.and_then(|new| new.with_outbox(delivered, |new| new.is_divided_at(delivered)).ok());
+            replacement.and_then(|new| with_outbox(&new, delivered, |new| new.is_divided_at(delivered)).ok());
         let needs_mark = can_switch == Some(false) || delivered < self.view.shared.named_since();
 
-        self.view.shared.with_outbox(delivered, |outbox| match can_switch {
+        with_outbox(&self.view.shared, delivered, |outbox| match can_switch {
             Some(true) => NextBatch::AfterSwitch,
             _ if !outbox.is_divided_at(delivered) => NextBatch::Unknown,
             _ if needs_mark || outbox.first_time_after(delivered).is_some() => NextBatch::Needed,
@@ -85,7 +87,7 @@ impl GrowingView {
 
     /// Identifies the rows between two marks. `None` if the view has skipped one of them.
     pub fn digest(&self, marks: Range<Lsn>) -> Result<Option<RowsDigest>, SnapshotError> {
-        self.view.shared.with_outbox(marks.end, |outbox| digest_in(outbox, marks))
+        with_outbox(&self.view.shared, marks.end, |outbox| digest_in(outbox, marks))
     }
 
     /// Fails if the rows up to `mark` are incomplete because of a failing row that the view may not omit. The outbox must
@@ -103,7 +105,7 @@ impl GrowingView {
         rows_max: usize,
     ) -> Result<RecordBatch, SnapshotError> {
         let shared = &self.view.shared;
-        let read = shared.with_outbox(batch.end, |outbox| {
+        let read = with_outbox(&shared, batch.end, |outbox| {
             let is_unchanged = digest_in(outbox, batch.start..batch.end) == Some(batch.digest);
             is_unchanged.then(|| outbox.read(batch.start..batch.end, cursor, rows_max)).transpose()
         })?;
@@ -115,7 +117,7 @@ impl GrowingView {
 impl ViewHandle {
     /// For the view of a sink of events: how many rows up to `mark` have the cause, stream and type of each of `events`.
     pub fn count_equal_events(&self, events: &RecordBatch, mark: Lsn) -> Result<Vec<usize>, SnapshotError> {
-        let counts = self.shared.with_outbox(mark, |outbox| outbox.count_equal_events(events, mark))?;
+        let counts = with_outbox(&self.shared, mark, |outbox| outbox.count_equal_events(events, mark))?;
         counts.map_err(|error| self.shared.unreadable(error))
     }
 }

@@ -24,7 +24,7 @@ use daybook_value::{JsonShape, type_of_field};
 use super::SinkPlan;
 use crate::plan::names::DefinedNames;
 use crate::plan::planner::Planner;
-use crate::set::views::Views;
+use crate::set::sink_input::SinkPlanner;
 
 /// Materialized views below this depth count as unknown, so that the stack suffices.
 const VIEW_DEPTH_MAX: usize = 8;
@@ -38,7 +38,7 @@ struct ShapeFinder {
     known: RefCell<BTreeMap<String, Option<ColumnShapes>>>,
 }
 
-impl Views {
+impl SinkPlanner<'_> {
     /// The shapes of the JSON columns in `plan`, by their names. A column can be missing if its shape is unknown.
     pub fn json_shapes(&self, sink: &SinkDefinition, plan: &SinkPlan) -> BTreeMap<String, JsonShape> {
         let json_columns = Vec::from_iter(plan.keys.schema().fields().iter().filter(|field| is_json(field)));
@@ -46,7 +46,7 @@ impl Views {
             return BTreeMap::new();
         }
 
-        let finder = ShapeFinder { planner: self.planner(self.definitions()), known: RefCell::default() };
+        let finder = ShapeFinder { planner: self.views.planner(self.views.definitions()), known: RefCell::default() };
         let shapes = match query_of_sink(sink) {
             Some(query) => finder.of_query(&query, 0),
             None => {

@@ -45,7 +45,7 @@ use crate::read::handle::ViewHandle;
 use crate::read::scan::ResumableRows;
 use crate::relation::cursor::{Changes, Cursor, Obstacle, Reader};
 use crate::relation::links::Role;
-use crate::state::published::Published;
+use crate::state::State;
 use crate::store::row_codec::RowCodec;
 use crate::switch::passes_erasures;
 use crate::types::error::SnapshotError;
@@ -185,8 +185,8 @@ impl KeyedView {
     /// wake the table, so that a sink pays little for its idle tables.
     pub fn is_unchanged_after(&self, lsn: Lsn) -> bool {
         let shared = &self.view.shared;
-        let guard = shared.published.read();
-        let Ok(published) = self.readable(guard.as_ref(), lsn) else { return false };
+        let guard = shared.states.read();
+        let Ok(published) = self.readable(guard.as_deref(), lsn) else { return false };
 
         let has_no_records =
             published.table.as_ref().is_some_and(|table| !shared.shard.may_have_changed(table.identity.topic, lsn));
@@ -198,15 +198,15 @@ impl KeyedView {
 
     /// Whether the relation has passed `lsn` within one step, so that it cannot be read there.
     pub fn has_skipped(&self, lsn: Lsn) -> Result<bool, SnapshotError> {
-        let guard = self.view.shared.published.read();
-        Ok(self.readable(guard.as_ref(), lsn)?.window.pieces_after(lsn).is_err())
+        let guard = self.view.shared.states.read();
+        Ok(self.readable(guard.as_deref(), lsn)?.window.pieces_after(lsn).is_err())
     }
 
     /// The first LSN from `lsn_min` on after which all changes are available.
     pub fn earliest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
         let lsn_min = lsn_min.max(self.view.shared.named_since());
-        let guard = self.view.shared.published.read();
-        Ok(match self.readable(guard.as_ref(), lsn_min)?.window.pieces_after(lsn_min).err() {
+        let guard = self.view.shared.states.read();
+        Ok(match self.readable(guard.as_deref(), lsn_min)?.window.pieces_after(lsn_min).err() {
             None => lsn_min,
             Some(HistoryGap::Before { oldest }) => oldest,
             Some(HistoryGap::Skipped { after, .. }) => after,
@@ -239,7 +239,7 @@ impl KeyedView {
     /// Fails with [`SnapshotError::NotYet`] while the difference to an earlier input is being computed.
     pub fn check_switches(&self) -> Result<(), SnapshotError> {
         let shared = &self.view.shared;
-        let switches = shared.lineage.path(&shared.state, self.cursor.reader().sink(), Lsn(0));
+        let switches = shared.lineage.path(&shared.state_name, self.cursor.reader().sink(), Lsn(0));
         let pending = switches.into_iter().find(|switch| switch.changes.is_none());
         match pending {
             Some(switch) => Err(shared.refusal(switch.subject.at)),
@@ -251,8 +251,8 @@ impl KeyedView {
     pub fn check_changes_after(&self, lsn: Lsn) -> Result<(), SnapshotError> {
         let shared = &self.view.shared;
         shared.request(shared.shard.applied());
-        let guard = shared.published.read();
-        self.changes_after(self.readable(guard.as_ref(), lsn)?, lsn).map(drop)
+        let guard = shared.states.read();
+        self.changes_after(self.readable(guard.as_deref(), lsn)?, lsn).map(drop)
     }
 
     /// Whether the changes up to `lsn` are only sent together with later ones, so that the sink cannot commit that LSN.
@@ -268,16 +268,16 @@ impl KeyedView {
 
     /// Identifies the ids and types of a table's columns, and how they are read. 0 for a view.
     pub fn columns_version(&self) -> u64 {
-        let published = self.view.shared.published.read();
-        published.as_ref().and_then(|published| published.table.as_ref()).map_or(0, |table| table.decoding)
+        let published = self.view.shared.states.read();
+        published.as_deref().and_then(|published| published.table.as_ref()).map_or(0, |table| table.decoding)
     }
 
     /// Whether the rows that a sink has read at `lsn`, with the columns `version`, are still those of that LSN if each
     /// added column gets its *value for older rows*. That is what the column has in the rows that existed before it,
     /// usually its default.
     pub fn has_same_rows_as(&self, version: u64, lsn: Lsn) -> bool {
-        let guard = self.view.shared.published.read();
-        let Ok(published) = self.readable(guard.as_ref(), lsn) else { return false };
+        let guard = self.view.shared.states.read();
+        let Ok(published) = self.readable(guard.as_deref(), lsn) else { return false };
         let mut earlier = published.table.iter().flat_map(|table| &table.identity.earlier_decodings);
         let Some(&(_, checked_at)) = earlier.find(|(decoding, _)| *decoding == version) else { return false };
 
@@ -316,22 +316,21 @@ impl KeyedView {
     /// For a table, a hash of its creation and its last erasure. A view needs none, because an erasure replaces it.
     fn table_version(&self) -> Option<u64> {
         let shared = &self.view.shared;
-        let erased = shared.published.read().as_ref()?.table.as_ref()?.identity.erased;
+        let erased = shared.states.read().as_deref()?.table.as_ref()?.identity.erased;
         Some(xxh3_64(format!("{} {erased}", shared.links().origin).as_bytes()))
     }
 
     /// The latest LSN at which keys can be looked up, which is at least `lsn_min`.
     pub fn latest(&self, lsn_min: Lsn) -> Result<Lsn, SnapshotError> {
         let shared = &self.view.shared;
-        self.readable(shared.published.read().as_ref(), lsn_min.max(shared.named_since()))
-            .map(|published| published.lsn)
+        self.readable(shared.states.read().as_deref(), lsn_min.max(shared.named_since())).map(|published| published.lsn)
     }
 
     /// Prepares for a new load. The changes that are read afterwards must continue the present state of the relation.
     pub fn restart(&mut self) {
         self.begins_load = true;
-        let published = self.view.shared.published.read();
-        self.cursor.history = published.as_ref().filter(|published| published.is_exact).map(Published::history);
+        let published = self.view.shared.states.read();
+        self.cursor.history = published.as_deref().filter(|published| published.is_exact).map(State::history);
     }
 
     /// The rows from `cursor` on, in batches of up to `rows_max`. Their LSN is at least `lsn_min`: the latest, or for a
@@ -342,9 +341,9 @@ impl KeyedView {
         let latest = self.latest(lsn_min)?;
         if self.is_changelog() {
             let oldest = shared
-                .published
+                .states
                 .read()
-                .as_ref()
+                .as_deref()
                 .map_or(latest, |published| published.window.first_after_erasure(published.window.oldest()));
             if let Ok(snapshot) = self.view.scan_from(oldest.max(lsn_min).max(shared.named_since()), cursor, rows_max)
                 && self.check_failure(snapshot.lsn).is_ok()
@@ -369,8 +368,8 @@ impl KeyedView {
         [sent_before, sent]: [Lsn; 2],
     ) -> Result<Vec<ChangedKeys>, SnapshotError> {
         let shared = &self.view.shared;
-        let guard = shared.published.read();
-        let published = self.readable(guard.as_ref(), lsn)?;
+        let guard = shared.states.read();
+        let published = self.readable(guard.as_deref(), lsn)?;
         // If the view has failing rows at `lsn`, a changelog waits for a later step without them.
         let lsn = if self.is_changelog() { published.lsn } else { lsn };
         let Changes { pieces, switched_at, whole_from } = self.changes_after(published, after)?;
@@ -530,8 +529,8 @@ impl KeyedView {
         let shared = &self.view.shared;
         let storage_keys = self.codec.encode(keys).map_err(|error| shared.unreadable(error))?;
 
-        let guard = shared.published.read();
-        let published = self.readable(guard.as_ref(), at)?;
+        let guard = shared.states.read();
+        let published = self.readable(guard.as_deref(), at)?;
         let later = self.changes_after(published, at)?;
         if at < later.whole_from {
             return Err(shared.replaced(later.whole_from));
@@ -609,7 +608,7 @@ impl KeyedView {
 
     /// Returns `published` if keys can be looked up in it at `at`. Fails if the view was replaced, if it has not
     /// reached that LSN, or if the index for the key of the sink is incomplete.
-    fn readable<'k>(&self, published: Option<&'k Published>, at: Lsn) -> Result<&'k Published, SnapshotError> {
+    fn readable<'k>(&self, published: Option<&'k State>, at: Lsn) -> Result<&'k State, SnapshotError> {
         let shared = &self.view.shared;
         if let Role::Replaced { at, .. } = shared.links().role {
             return Err(shared.replaced(at));
@@ -626,7 +625,7 @@ impl KeyedView {
     /// The changes after `lsn`. Fails if they do not continue what the target has.
     fn changes_after<'p>(
         &self,
-        published: &'p Published,
+        published: &'p State,
         lsn: Lsn,
     ) -> Result<Changes<impl Iterator<Item = Piece> + use<'p>>, SnapshotError> {
         let shared = &self.view.shared;
@@ -678,11 +677,11 @@ impl LaterKeys {
 impl ViewHandle {
     /// The time of the first change after `lsn`, or `Some(None)` if there is none. `None` if that is no longer known.
     pub fn first_change_after(&self, lsn: Lsn) -> Option<Option<TimestampMs>> {
-        let published = self.shared.published.read();
-        if let Some(outbox) = &published.as_ref()?.outbox {
+        let published = self.shared.states.read();
+        if let Some(outbox) = &published.as_deref()?.outbox {
             return Some(outbox.first_time_after(lsn));
         }
-        let mut pieces = published.as_ref().filter(|published| published.is_exact)?.window.pieces_after(lsn).ok()?;
+        let mut pieces = published.as_deref().filter(|published| published.is_exact)?.window.pieces_after(lsn).ok()?;
         Some(pieces.find(|piece| !piece.is_empty).map(|piece| piece.time))
     }
 }

@@ -5,22 +5,10 @@
 
 use std::sync::Arc;
 
-use daybook_table::column_cache::{CachedRelation, ColumnCache, SetIdentity};
+use daybook_table::column_cache::{CachedRelation, SetIdentity};
 
-use super::{Inner, Views};
-use crate::resources::log_chunks::LogChunks;
-
-impl Views {
-    /// The cache that has the chunks of all relations.
-    pub fn column_cache(&self) -> &ColumnCache {
-        &self.inner.options.column_cache
-    }
-
-    /// Finds the cached chunks of events, and of tables that only grow.
-    pub fn log_chunks(&self) -> &LogChunks {
-        &self.inner.log_chunks
-    }
-}
+use super::Inner;
+use crate::set::erasure::await_first_erasure;
 
 impl Inner {
     /// Tells the cache which files to keep. `elsewhere` has the relations that only other members of the cluster store.
@@ -44,6 +32,6 @@ impl Inner {
             };
             exists && identity.topics.iter().all(|topic| catalog.topic_by_id(*topic).is_some())
         });
-        self.await_first_erasure();
+        await_first_erasure(&self.shard);
     }
 }

@@ -3,25 +3,12 @@
 //! At the start, it removes temporary views and incomplete copies, and repairs a replacement of a directory that a
 //! crash has interrupted. It then removes the states of relations that were dropped while this process was not running.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
-use super::{Inner, Views};
-use crate::read::handle::ViewHandle;
-use crate::store::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir, state_name};
+use super::Inner;
+use crate::store::state_dir::{TEMPORARY, finish_interrupted_rewrites, remove_dir};
 use crate::switch::SWITCHES;
 use crate::types::error::ViewsError;
-
-impl Views {
-    /// All tables and views, by the names of their directories. It includes the new versions of views that are still
-    /// being built, and the old versions that were replaced.
-    pub fn by_directory(&self) -> BTreeMap<String, ViewHandle> {
-        let set = self.inner.running.lock();
-        let all = set.replaced.iter().map(|(_, running)| running).chain(set.views.values());
-        all.map(|running| (state_name(&running.dir), ViewHandle::new(Arc::clone(&running.shared)))).collect()
-    }
-}
 
 impl Inner {
     pub(super) fn prepare_dir(&self) -> Result<(), ViewsError> {

@@ -41,13 +41,14 @@ use daybook_table::{Relation, SkippedRecords, TableDefinition};
 use daybook_types::{Lsn, NodeId};
 
 use super::{Inner, Running, Set, StateStart};
+use crate::maintain::earlier_run::pass_to_next_run;
 use crate::maintain::runner::catching_panics;
 use crate::plan::compiled::{Compiled, Shape};
 use crate::plan::names::EnumOrders;
 use crate::plan::planner::Planner;
 use crate::relation::links::{Links, REPLACED_KEPT, Role, UpstreamLink};
-use crate::relation::shared::{SharedView, Stop};
 use crate::relation::sink_relations::{sink_of_outbox, sinks_of};
+use crate::relation::{Stop, StoredRelation};
 use crate::set::placement::Placement;
 use crate::set::sink_input::key_choice::indexes_for_sinks;
 use crate::state::index::IndexKey;
@@ -367,11 +368,10 @@ impl Inner {
         });
         let earlier = known.as_ref().map(|known| Arc::downgrade(&known.shared));
         if let Some(known) = &known {
-            // The next run inherits the subscriptions, the readable result and the errors before this one is closed.
-            plan.iter().for_each(|(.., next)| known.shared.pass_subscribers_to(next));
-            plan.iter().for_each(|(.., next)| known.shared.pass_result_to(next));
-            plan.iter().for_each(|(.., next)| known.shared.pass_errors_to(next));
-            plan.iter().for_each(|(.., next)| self.switches.redirect(&known.shared, next));
+            if let Ok((.., next)) = &plan {
+                pass_to_next_run(&known.shared, next);
+                self.switches.redirect(&known.shared, next);
+            }
             known.shared.requests.set_stop(Stop::Close);
         }
 
@@ -500,7 +500,7 @@ impl Set {
 
     /// Renews the links of a temporary view, which belongs to one subscription. It follows an input that was renamed.
     /// It keeps its link to one that was dropped, and stops with that input.
-    pub(super) fn link_temporary(&self, temporary: &SharedView) {
+    pub(super) fn link_temporary(&self, temporary: &StoredRelation) {
         let Some(definitions) = self.definitions.clone() else { return };
 
         let links = temporary.links();
@@ -520,7 +520,7 @@ impl Set {
     }
 
     /// The link through which `reader` reads the relation `name`. `None` if that relation is not in the set.
-    pub(super) fn link(&self, reader: &SharedView, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
+    pub(super) fn link(&self, reader: &StoredRelation, name: &str, definitions: &SqlCatalog) -> Option<UpstreamLink> {
         let view = Arc::clone(&self.views.get(name)?.shared);
         let known = reader.links().upstreams.iter().find(|link| Arc::ptr_eq(&link.view, &view)).map(|link| link.since);
         // `since` is the first LSN at which the reader may use this input. A replacement has no such limit. Only other

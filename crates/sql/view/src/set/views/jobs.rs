@@ -1,10 +1,10 @@
 //! Starts and ends the job that keeps one table or view current. `follow.rs` calls this when the catalog changes, and
 //! `temporary.rs` when a subscription needs a view of its own.
 //!
-//! For example, after `CREATE MATERIALIZED VIEW totals`, `shared` creates the `SharedView` through which queries will
+//! For example, after `CREATE MATERIALIZED VIEW totals`, `shared` creates the `StoredRelation` through which queries will
 //! read it. `run` then collects all that the job needs in a `RunContext`, and spawns a `Runner` in the pool of threads.
 //! After `DROP`, `end` stops that job and deletes its directory. A relation whose query cannot be planned gets no job.
-//! `stalled` still gives it a `SharedView`, through which queries learn the reason.
+//! `stalled` still gives it a `StoredRelation`, through which queries learn the reason.
 //!
 //! A new job first waits for the job that has last used its directory, so the stored state never has two writers.
 //!
@@ -25,7 +25,7 @@ use super::{Inner, Running, StateStart};
 use crate::maintain::run_context::RunContext;
 use crate::maintain::runner::Runner;
 use crate::plan::compiled::Compiled;
-use crate::relation::shared::{Registration, RunStatus, SharedView, Stop};
+use crate::relation::{Registration, RunStatus, Stop, StoredRelation};
 use crate::resources::pool::Job;
 use crate::store::state_dir::{remove_dir, remove_state, state_name};
 use crate::types::definition::ViewDefinition;
@@ -58,18 +58,17 @@ impl Inner {
         schema: SchemaRef,
         key: Option<Vec<usize>>,
         table: Option<&TableDefinition>,
-    ) -> Arc<SharedView> {
+    ) -> Arc<StoredRelation> {
         let interest = self.wake_ups.register();
-        Arc::new(SharedView {
-            state: state_name(dir),
+        Arc::new(StoredRelation {
+            state_name: state_name(dir),
             lineage: Arc::clone(&self.switches.lineage),
             schema,
             key,
             is_table: view.is_table,
             table: table.cloned().map(Box::new),
             topic: view.topic.as_ref().map(|(topic, _)| topic.clone()),
-            published: parking_lot::RwLock::new(None),
-            frozen: Default::default(),
+            states: Default::default(),
             lsn: interest.reached.clone(),
             status: RunStatus::new(RejectedRecords::new(self.options.rejected_max)),
             registration: Registration::new(view.name.clone()),
@@ -91,7 +90,7 @@ impl Inner {
         StateStart { is_temporary, created, is_new, moved_to, is_successor, earlier_job }: StateStart,
         definition: ViewDefinition,
         compiled: Compiled,
-        shared: Arc<SharedView>,
+        shared: Arc<StoredRelation>,
         dir: PathBuf,
         owner: Owner,
     ) -> Running {
@@ -137,7 +136,7 @@ impl Inner {
 
         self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
             job.into_iter().for_each(Job::join);
-            *shared.published.write() = None;
+            shared.states.withdraw();
             remove_state(&dir);
         })
     }

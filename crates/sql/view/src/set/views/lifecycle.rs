@@ -20,13 +20,14 @@ use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Inner, erasure, moves};
+use super::{Inner, moves};
+use crate::relation::Stop;
 use crate::relation::links::REPLACED_KEPT;
-use crate::relation::shared::Stop;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
 use crate::resources::pool::{Job, Pool};
 use crate::resources::wake_ups::WakeUps;
+use crate::set::erasure::follow_erasures;
 use crate::set::views::Views;
 use crate::switch::Switches;
 use crate::types::error::ViewsError;
@@ -48,7 +49,7 @@ impl Views {
             switches: Arc::new(Switches::new(&dir, shard.clone(), options.clone())),
             definitions,
             owner_check: Arc::default(),
-            erase_in_sessions: Mutex::default(),
+            erasure_work: Default::default(),
             shard,
             dir,
             options,
@@ -56,7 +57,6 @@ impl Views {
             following: Mutex::default(),
             elsewhere: Arc::default(),
             temporary: AtomicU64::new(0),
-            sink_follow_ups: Mutex::default(),
             slowest_partitions: Mutex::default(),
             follower: Mutex::new(None),
         });
@@ -74,8 +74,8 @@ impl Views {
         let definitions = Box::pin(follow(Arc::downgrade(&inner), inner.shard.watch_definitions()));
         let weak = Arc::downgrade(&inner);
         let views = move || weak.upgrade().map(|inner| Self { inner, draft: None });
-        let watermarks = Box::pin(crate::set::watermarks::advance_under_leases(views, inner.options.clone()));
-        let erasures = Box::pin(erasure::follow_erasures(Arc::downgrade(&inner), inner.shard.clone()));
+        let watermarks = Box::pin(crate::set::watermarks::advance_under_leases(views.clone(), inner.options.clone()));
+        let erasures = Box::pin(follow_erasures(views, inner.shard.clone()));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
         let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
         // All five loops run in one task, so aborting `follower` stops them together.

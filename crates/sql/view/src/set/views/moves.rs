@@ -16,7 +16,7 @@
 //! The *placement* says which members should keep each relation, and an `Assignment` has those of one relation. `Views`
 //! (`views.rs`) has all relations of this member. Its lock `following` keeps the definitions from being followed
 //! meanwhile, and `follow_moves` applies a new placement and removes the `released` states. A relation's
-//! `shared.report()` is what this member tells the others about it, where `is_live` means readable. `shared.published`
+//! `report_of(&shared)` is what this member tells the others about it, where `is_live` means readable. `shared.published`
 //! has its published rows, with a `window` of recent changes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +30,10 @@ use daybook_types::{Lsn, NodeId};
 
 use super::{Inner, Views};
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::read::outbox::continues_at;
+use crate::relation::StoredRelation;
 use crate::relation::sink_relations::sink_of_outbox;
+use crate::set::placement::location::report_of;
 use crate::set::placement::{Placement, with_inputs};
 use crate::store::state_dir::{has_checkpoint, state_name};
 use crate::types::status::ViewState;
@@ -65,7 +67,7 @@ struct HandedOverTimes {
 /// A relation that runs on this member.
 struct LocalRelation {
     item: Arc<CatalogItem>,
-    shared: Arc<SharedView>,
+    shared: Arc<StoredRelation>,
     dir: PathBuf,
 }
 
@@ -124,7 +126,7 @@ impl Moves {
     fn complete_arrivals(&mut self, local: &[LocalRelation], definitions: &SqlCatalog) {
         let earlier = std::mem::take(&mut self.readable_since);
         for relation @ LocalRelation { item, shared, .. } in local {
-            if shared.presence() != Presence::Arriving || !shared.report().is_live {
+            if shared.presence() != Presence::Arriving || !report_of(&shared).is_live {
                 continue;
             }
             let since = earlier.get(&item.id).copied().unwrap_or_else(Instant::now);
@@ -144,7 +146,7 @@ impl Moves {
             return self.handed_over.clear();
         }
 
-        let others = views.others_in_sync();
+        let others = views.locator().others_in_sync();
         let needed = local.iter().filter(|relation| !relation.is_leaving() || !relation.can_leave(placement, &others));
         let needed = with_inputs(needed.map(|relation| Arc::clone(&relation.item)).collect(), definitions);
 
@@ -202,7 +204,7 @@ impl LocalRelation {
         // This is the own view of a sink that appends. It must know which rows follow the last delivered batch, or the
         // sink would repeat or omit rows. So there is no time limit.
         if sink_of_outbox(&self.item.name, definitions).is_some() {
-            return self.shared.continues_at().is_none();
+            return continues_at(&self.shared).is_none();
         }
 
         // `held` is the position of the slowest reader. Its sink can continue if this state has all changes after it.
@@ -210,18 +212,13 @@ impl LocalRelation {
             return false;
         };
         waited < SINKS_WAIT_MAX
-            && self
-                .shared
-                .published
-                .read()
-                .as_ref()
-                .is_none_or(|published| published.window.pieces_after(held).is_err())
+            && self.shared.states.read().as_deref().is_none_or(|published| published.window.pieces_after(held).is_err())
     }
 
     /// Whether readers lose nothing if this member removes its state.
     fn can_leave(&self, placement: &Placement, others: &BTreeMap<NodeId, MemberReport>) -> bool {
         let Some(assignment) = placement.assignment(self.item.id) else { return false };
-        let own = self.shared.report();
+        let own = report_of(&self.shared);
         if !assignment.is_irreplaceable && (own.is_stalled || self.is_unbuilt()) {
             return true;
         }

@@ -24,7 +24,8 @@ use daybook_types::NodeId;
 use super::Views;
 use crate::plan::planner::Planner;
 use crate::read::handle::ViewHandle;
-use crate::relation::shared::SharedView;
+use crate::read::outbox::awaits_sink;
+use crate::relation::StoredRelation;
 use crate::set::draft::{REPLACEMENT, SWITCH_KEY};
 use crate::store::state_dir::state_name;
 use crate::types::removed_input::{Completeness, StoredInput, ViewOrigin};
@@ -110,11 +111,11 @@ impl Views {
             return false;
         };
         drop(set);
-        shared.awaits_sink(&self.other_copies(&state), may_interrupt)
+        awaits_sink(&shared, &self.locator().other_copies(&state), may_interrupt)
     }
 
     /// The replacement of the view `name`, while its [`crate::Replacement::announcement`] is valid.
-    pub(super) fn announced_replacement(&self, name: &str) -> Option<Arc<SharedView>> {
+    pub(crate) fn announced_replacement(&self, name: &str) -> Option<Arc<StoredRelation>> {
         let name = format!("{name} ({REPLACEMENT})");
         let until_ms: i64 = self.definitions().get(&name)?.properties.get(SWITCH_KEY)?.parse().ok()?;
         self.running_state(&name).filter(|_| self.inner.shard.now().0 < until_ms)
@@ -123,7 +124,7 @@ impl Views {
     /// For a view that is elsewhere, why no other member can read it. `None` if one can, or is still building it.
     pub fn failure_elsewhere(&self, name: &str) -> Option<String> {
         let state = state_name(&self.inner.running.lock().views.get(name)?.dir);
-        let copies = self.other_copies(&state);
+        let copies = self.locator().other_copies(&state);
         if copies.values().any(|copy| !copy.is_stalled) {
             return None;
         }
@@ -136,7 +137,7 @@ impl Views {
     /// Whether `condition` is true for the report of any other member that keeps the view `name` and is in sync.
     pub fn any_other_copy(&self, name: &str, condition: impl FnMut(&ViewReport) -> bool) -> bool {
         let state = self.inner.running.lock().views.get(name).map(|running| state_name(&running.dir));
-        state.is_some_and(|state| self.other_copies(&state).values().any(condition))
+        state.is_some_and(|state| self.locator().other_copies(&state).values().any(condition))
     }
 
     /// Whether the view is stalled or cannot be read because of failing rows, here or on the members that keep it.
@@ -157,7 +158,7 @@ impl Views {
         }
         drop(set);
 
-        let copies = self.other_copies(state);
+        let copies = self.locator().other_copies(state);
         !copies.is_empty() && copies.values().all(|copy| copy.is_stalled)
     }
 
@@ -168,7 +169,7 @@ impl Views {
     }
 
     /// For a view without a plan: all records of the topics that it reads. `None` if one of them does not exist.
-    pub(super) fn bound_topics(&self, name: &str) -> Option<Vec<Arc<Relation>>> {
+    pub(crate) fn bound_topics(&self, name: &str) -> Option<Vec<Arc<Relation>>> {
         let topics = self.origin_of(name)?.topics;
         let catalog = self.inner.shard.catalog();
 

@@ -10,28 +10,20 @@ use daybook_handle::{DefinitionKind, LocationReport};
 use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_types::Lsn;
 
-use super::{Inner, Running, Set, Views};
+use super::{Inner, Running, Set};
+use crate::relation::StoredRelation;
 use crate::relation::holds::FollowingReaders;
 use crate::relation::links::{Links, Role};
-use crate::relation::shared::SharedView;
 use crate::relation::sink_relations::{sinks_of, state_of, stored_inputs};
 use crate::store::state_dir::has_checkpoint;
 use crate::switch::{Leaving, SinkReading};
-
-impl Views {
-    /// Whether this member has yet to keep a replaced state for its readers. Waits for planning.
-    pub fn is_switching(&self) -> bool {
-        self.inner.follow_definitions();
-        self.inner.switches.is_keeping(None)
-    }
-}
 
 impl Inner {
     /// Takes all readers of `old` to `new`, which has the definition `view` and replaces it at `at`.
     pub(super) fn replace(
         &self,
         set: &mut Set,
-        (old, new): (Running, &Arc<SharedView>),
+        (old, new): (Running, &Arc<StoredRelation>),
         (view, at): (&CatalogItem, Lsn),
         definitions: &SqlCatalog,
     ) {
@@ -91,7 +83,7 @@ impl Inner {
 
         let running = set.views.values().filter(|running| running.is_run());
         self.switches
-            .resume(&running.map(|running| (running.shared.state.clone(), Arc::clone(&running.shared))).collect());
+            .resume(&running.map(|running| (running.shared.state_name.clone(), Arc::clone(&running.shared))).collect());
     }
 
     /// Removes the switches that no reader needs. Returns the lines for the report of an erasure about the others.
@@ -120,15 +112,15 @@ impl Inner {
 
 impl Set {
     /// Lets `old` run up to the LSN before `at`, for the readers that have not reached `successor`.
-    fn retire(&mut self, old: Running, successor: &Arc<SharedView>, at: Lsn) {
+    fn retire(&mut self, old: Running, successor: &Arc<StoredRelation>, at: Lsn) {
         let role = Role::Replaced { since: old.shared.named_since(), at, successor: Arc::clone(successor) };
         old.shared.set_links(Links { role, ..Links::clone(&old.shared.links()) });
         self.replaced.push((Instant::now(), old));
     }
 
-    fn find(&self, state: &str) -> Option<Arc<SharedView>> {
+    fn find(&self, state: &str) -> Option<Arc<StoredRelation>> {
         let mut all = self.views.values().chain(self.replaced.iter().map(|(_, old)| old));
-        all.find(|running| running.shared.state == state).map(|running| Arc::clone(&running.shared))
+        all.find(|running| running.shared.state_name == state).map(|running| Arc::clone(&running.shared))
     }
 }
 

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::logical_expr::LogicalPlan;
 use daybook_account::{Account, Owner};
@@ -53,11 +52,10 @@ impl Views {
         }
         // The present ends of the event topics, up to which the view omits the events that are already deleted.
         compiled.hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
-        let compiled = self.with_ordered_joins(compiled, &definitions)?;
+        let compiled = self.checker().with_ordered_joins(compiled, &definitions)?;
 
-        let number = self.inner.temporary.fetch_add(1, Ordering::Relaxed);
+        let (number, dir) = self.next_temporary();
         let name = format!("{TEMPORARY} {number}");
-        let dir = self.inner.dir.join(TEMPORARY).join(number.to_string());
         let definition = ViewDefinition {
             name,
             select: select.text().to_owned(),

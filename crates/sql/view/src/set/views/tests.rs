@@ -18,7 +18,7 @@ fn a_view_advances_and_is_read_while_another_is_planned() {
     let views = runtime.block_on(start).unwrap();
 
     let text = |name: &str| format!("CREATE MATERIALIZED VIEW {name} AS SELECT count(*) FROM events()");
-    let checked = views.check(&CreateView::parse(&text("any")).unwrap()).unwrap();
+    let checked = views.checker().check(&CreateView::parse(&text("any")).unwrap()).unwrap();
     let create = async |name: &str| -> Lsn {
         let kind = DefinitionKind::MaterializedView;
         let text = checked.text(&text(name));

@@ -78,7 +78,7 @@ impl LiveInput<'_> {
                 if phase.was_exact() && self.position.lsn < self.opened_at {
                     self.context
                         .shared
-                        .published
+                        .states
                         .write()
                         .iter_mut()
                         .for_each(|published| published.view_history = new_history());
@@ -322,7 +322,7 @@ impl LiveInput<'_> {
             value: None,
         };
         if let Some(table) =
-            self.context.shared.published.write().as_mut().and_then(|published| published.table.as_mut())
+            self.context.shared.states.write().as_deref_mut().and_then(|published| published.table.as_mut())
         {
             table.note_lost(&lost);
         }

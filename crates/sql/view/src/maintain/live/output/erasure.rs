@@ -41,7 +41,7 @@ impl LiveOutput<'_> {
     /// subscriptions end. Everything must be stored before this call.
     pub fn erase(&mut self, ErasedRows { lsn, change, storage_keys }: ErasedRows) -> Result<(), RunError> {
         let shared = &self.context.shared;
-        shared.frozen.clear();
+        shared.states.clear_frozen();
         // It can be reading the rows from before the erasure.
         self.index_builder = IndexBuilder::default();
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use daybook_connector_statements::recent_errors::RecentErrors;
+use daybook_connector_statements::recent_errors::{RecentError, RecentErrors};
 use daybook_dataflow::{OperatorStatus, WorkMeter};
 use daybook_handle::ViewReport;
 use daybook_types::{Lsn, Offset, PartitionId, TimestampMs, TopicId};
@@ -19,7 +19,7 @@ use crate::types::status::ViewState;
 
 pub(crate) struct RunStatus {
     pub meter: WorkMeter,
-    pub recent_errors: Mutex<RecentErrors>,
+    recent_errors: Mutex<RecentErrors>,
     condition: Mutex<Condition>,
     details: Mutex<StatusDetails>,
     rejected: Mutex<RejectedRecords>,
@@ -68,7 +68,7 @@ impl RunStatus {
         self.condition.lock().state.clone()
     }
 
-    /// Unlike [`super::SharedView::set_state`], it does not wake the readers.
+    /// Unlike [`super::StoredRelation::set_state`], it does not wake the readers.
     pub fn set_state(&self, state: ViewState) {
         *self.condition.lock() = Condition { state, is_caused_by_input: false };
     }
@@ -85,6 +85,26 @@ impl RunStatus {
     pub(super) fn is_stopped_by_itself(&self) -> bool {
         let condition = self.condition.lock();
         condition.is_stopped() && !condition.is_caused_by_input
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        matches!(self.condition.lock().state, ViewState::Stalled { .. })
+    }
+
+    /// Returns whether it is not a repeat of the last one.
+    pub fn note_error(&self, error: RecentError) -> bool {
+        let mut errors = self.recent_errors.lock();
+        errors.note(error);
+        errors.all().last().is_some_and(|noted| noted.count == 1)
+    }
+
+    pub fn recent_errors(&self) -> RecentErrors {
+        self.recent_errors.lock().clone()
+    }
+
+    /// Continues the errors of the job that has maintained the same stored rows before.
+    pub fn inherit_errors(&self, earlier: &Self) {
+        *self.recent_errors.lock() = earlier.recent_errors();
     }
 
     pub fn details(&self) -> MutexGuard<'_, StatusDetails> {

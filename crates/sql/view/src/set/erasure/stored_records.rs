@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::affected::Survey;
-use crate::relation::shared::SharedView;
+use crate::relation::StoredRelation;
 use crate::set::views::Views;
 
 /// How long a plan waits for a table that is opening or is being written again.
@@ -49,17 +49,14 @@ pub struct StoredMatches {
     pub current_row: Option<(PartitionIndex, Offset)>,
 }
 
-impl Views {
-    /// Waits until the tables over `topic` have all that is applied. Ignores those that cannot. Blocks.
-    pub(super) fn advance_tables(&self, survey: &Survey, topic: TopicId) {
-        let lsn = self.shard().applied();
-        let tables = survey.tables.values().filter(|table| table.topics.contains(&topic));
-        for table in
-            tables.filter(|table| !table.shared.is_elsewhere()).filter_map(|table| self.table(&table.definition))
-        {
-            let reached = async { tokio::time::timeout(OPENING_MAX, table.reach(lsn)).await };
-            let _ = tokio::runtime::Handle::current().block_on(reached);
-        }
+/// Waits until the tables over `topic` have all that is applied. Ignores those that cannot. Blocks.
+pub(super) fn advance_tables(views: &Views, survey: &Survey, topic: TopicId) {
+    let lsn = views.shard().applied();
+    let tables = survey.tables.values().filter(|table| table.topics.contains(&topic));
+    for table in tables.filter(|table| !table.shared.is_elsewhere()).filter_map(|table| views.table(&table.definition))
+    {
+        let reached = async { tokio::time::timeout(OPENING_MAX, table.reach(lsn)).await };
+        let _ = tokio::runtime::Handle::current().block_on(reached);
     }
 }
 
@@ -135,11 +132,11 @@ impl StoredMatches {
 }
 
 /// `None` if the table is stalled. The erasure then waits for it, and must not be refused because of it.
-pub(super) fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
+pub(super) fn records_of(table: &StoredRelation) -> Result<Option<Arc<Mutex<LastRecords>>>, SqlError> {
     let began = Instant::now();
     while !table.is_stopped() {
-        let published = table.published.read();
-        let current = published.as_ref().filter(|published| !published.awaits_erasure(&table.shard));
+        let published = table.states.read();
+        let current = published.as_deref().filter(|published| !published.awaits_erasure(&table.shard));
         if let Some(stored) = current.and_then(|published| published.table.as_ref()) {
             return Ok(Some(Arc::clone(&stored.records)));
         }
@@ -154,7 +151,7 @@ pub(super) fn records_of(table: &SharedView) -> Result<Option<Arc<Mutex<LastReco
     Ok(None)
 }
 
-fn unreadable(table: &SharedView, cause: impl std::fmt::Display) -> SqlError {
+fn unreadable(table: &StoredRelation, cause: impl std::fmt::Display) -> SqlError {
     let message = format!("the rows of table \"{}\" can't be searched: {cause}; try again later", table.name());
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

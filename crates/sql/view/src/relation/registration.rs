@@ -16,9 +16,9 @@ use daybook_handle::Presence;
 use daybook_types::Lsn;
 use parking_lot::Mutex;
 
-use super::SharedView;
+use crate::relation::StoredRelation;
 use crate::relation::links::Links;
-use crate::state::published::Published;
+use crate::state::State;
 
 /// Enough for several requests of the largest size. Without a key, an erasure is only slower.
 const KEYS_TO_ERASE_MAX: usize = 64 * 1024;
@@ -29,11 +29,11 @@ pub(crate) struct Registration {
     links: Mutex<Arc<Links>>,
     presence: Mutex<Presence>,
     is_scanned: AtomicBool,
-    earlier_run: Mutex<Option<Weak<SharedView>>>,
-    earlier_result: Mutex<Option<Box<Published>>>,
+    earlier_run: Mutex<Option<Weak<StoredRelation>>>,
+    earlier_result: Mutex<Option<Box<State>>>,
     has_erased_rows: AtomicBool,
     /// The last erasure that `has_erased_rows` takes into account.
-    pub judged_erasure: Mutex<Lsn>,
+    judged_erasure: Mutex<Lsn>,
     free_of_erased_up_to: Mutex<Lsn>,
     keys_to_erase: Mutex<Vec<Bytes>>,
 }
@@ -79,20 +79,20 @@ impl Registration {
     }
 
     /// Names the run that used the same state before this one.
-    pub fn set_earlier_run(&self, run: Option<Weak<SharedView>>) {
+    pub fn set_earlier_run(&self, run: Option<Weak<StoredRelation>>) {
         *self.earlier_run.lock() = run;
     }
 
-    pub fn take_earlier_run(&self) -> Option<Weak<SharedView>> {
+    pub fn take_earlier_run(&self) -> Option<Weak<StoredRelation>> {
         self.earlier_run.lock().take()
     }
 
     /// Keeps a read-only snapshot of that run until this one knows whether it can use the stored state.
-    pub fn set_earlier_result(&self, frozen: Option<Published>) {
+    pub fn set_earlier_result(&self, frozen: Option<State>) {
         *self.earlier_result.lock() = frozen.map(Box::new);
     }
 
-    pub fn take_earlier_result(&self) -> Option<Published> {
+    pub fn take_earlier_result(&self) -> Option<State> {
         self.earlier_result.lock().take().map(|frozen| *frozen)
     }
 
@@ -103,6 +103,14 @@ impl Registration {
 
     pub fn set_has_erased_rows(&self, has_erased_rows: bool) {
         self.has_erased_rows.store(has_erased_rows, Ordering::Release);
+    }
+
+    pub fn judged_erasure(&self) -> Lsn {
+        *self.judged_erasure.lock()
+    }
+
+    pub fn set_judged_erasure(&self, lsn: Lsn) {
+        *self.judged_erasure.lock() = lsn;
     }
 
     /// Gives a table the record keys of an erasure that is about to be proposed. They stay in memory.

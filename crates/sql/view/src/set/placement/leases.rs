@@ -15,18 +15,18 @@ use daybook_handle::{Ability, Definition, DefinitionId, HeldLease, LeaseKeeper, 
 use daybook_sql_catalog::CatalogItem;
 use daybook_types::{NodeId, NodeRole};
 
-use super::{Location, Views};
+use crate::set::placement::location::{Location, Locator};
 
-impl Views {
+impl Locator<'_> {
     /// Returns the leases that this member holds among `wanted`, as [`LeaseKeeper::poll`] does. It can wait for planning.
     pub fn poll_leases(&self, keeper: &mut LeaseKeeper, wanted: &[&Definition]) -> BTreeMap<DefinitionId, HeldLease> {
-        let shard = self.shard();
+        let shard = self.views.shard();
         if wanted.is_empty() || !shard.is_replicated() {
             return keeper.poll(wanted, |_, _| true);
         }
 
-        let definitions = self.definitions();
-        let placement = definitions.all().any(|item| item.label().is_some()).then(|| self.placement());
+        let definitions = self.views.definitions();
+        let placement = definitions.all().any(|item| item.label().is_some()).then(|| self.views.placement());
         let leader = shard.leader().map(|leader| leader.node);
         let leases = shard.leases();
         let abilities = shard.abilities();
@@ -59,7 +59,7 @@ impl Views {
         members: &BTreeMap<NodeId, Ability>,
     ) -> Option<Vec<NodeId>> {
         // The holder stays although it is unable now, because the target may be down for all members.
-        let holder = self.shard().lease_holder(sink);
+        let holder = self.views.shard().lease_holder(sink);
         let is_able = |node: &NodeId| match members.get(node) {
             Some(Ability::Able) => true,
             Some(Ability::Avoided) => false,
@@ -72,7 +72,7 @@ impl Views {
 
     fn candidates(&self, item: &CatalogItem, holder: Option<NodeId>, leader: Option<NodeId>) -> Vec<NodeId> {
         let Location { mut wanted, readable, .. } = self.location(item);
-        let roles = self.shard().member_roles();
+        let roles = self.views.shard().member_roles();
         wanted.retain(|node| roles.role(*node) != NodeRole::Standby);
         if wanted.is_empty() {
             // A switchover can leave only standbys with the label.
@@ -90,9 +90,9 @@ impl Views {
         }
 
         // The report of another holder can be old, so it keeps its lease for as long as it renews it.
-        ready.extend(
-            holder.filter(|holder| *holder != self.inner.node && Some(*holder) != leader && wanted.contains(holder)),
-        );
+        ready.extend(holder.filter(|holder| {
+            *holder != self.views.shard().node() && Some(*holder) != leader && wanted.contains(holder)
+        }));
         ready
     }
 }

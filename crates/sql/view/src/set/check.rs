@@ -4,10 +4,11 @@
 //! with the reason. The result includes the *binding*, which is stored with the statement. It records what the names in
 //! the query mean now and in which order the joins run, so that all members later compute the same plan.
 //!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A `Shape` has the columns, the key and the inputs of a plan. `view.topic` is the topic to
+//! A `Shape` has the columns, the key and the inputs of a plan. `view.topic` is the topic to
 //! which the view writes its changes, if any. A table with an `own_topic` is written by SQL, and its `created` is
 //! `UNCOMMITTED` while its transaction is open.
+
+mod join_order;
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use crate::relation::changelog::check_topic;
 use crate::set::views::Views;
 use crate::types::definition::ViewDefinition;
 
-/// The result of [`Views::check`]: describes a view that can be maintained.
+/// The result of [`Checker::check`]: describes a view that can be maintained.
 #[derive(Clone, Debug)]
 pub struct Checked {
     pub schema: SchemaRef,
@@ -45,11 +46,17 @@ impl Checked {
     }
 }
 
-impl Views {
+/// Plans views without running them.
+#[derive(Clone, Copy)]
+pub struct Checker<'a> {
+    pub(crate) views: &'a Views,
+}
+
+impl Checker<'_> {
     /// Plans a view without running it. The error names any part that cannot be maintained and gives its position in
     /// the SELECT.
     pub fn check(&self, create: &CreateView) -> Result<Checked, SqlError> {
-        self.check_with(create, self.definitions())
+        self.check_with(create, self.views.definitions())
     }
 
     /// Like [`Self::check`], over definitions that need not be in the log yet.
@@ -65,10 +72,10 @@ impl Views {
         definitions: Arc<SqlCatalog>,
         appends: bool,
     ) -> Result<Checked, SqlError> {
-        let planner = self.planner(Arc::clone(&definitions)).keeping_events(appends);
+        let planner = self.views.planner(Arc::clone(&definitions)).keeping_events(appends);
         let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
         // The present ends of the event topics, so that every member omits the same already deleted events.
-        let hiding_cuts = compiled.present_hiding_cuts(&self.inner.shard)?;
+        let hiding_cuts = compiled.present_hiding_cuts(self.views.shard())?;
         let binding =
             Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };
         let compiled = self.with_ordered_joins(compiled.with_recursion_limit(&binding)?, &definitions)?;
@@ -86,12 +93,12 @@ impl Views {
         shape: &Shape,
         definitions: &SqlCatalog,
     ) -> Result<(), SqlError> {
-        let view = ViewDefinition::of(create, self.inner.options.retain)?;
+        let view = ViewDefinition::of(create, self.views.options().retain)?;
         if let Some(name) = view.key.iter().flatten().find(|name| shape.schema.index_of(name).is_err()) {
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("key: the view has no column \"{name}\"")));
         }
 
-        let catalog = self.inner.shard.catalog();
+        let catalog = self.views.shard().catalog();
         let mut topics = Vec::new();
         for input in &shape.all_inputs {
             // The entry that creates the table also creates its topic.

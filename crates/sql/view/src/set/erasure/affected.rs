@@ -8,8 +8,8 @@
 //! For example, `totals` was built at LSN 100, and its topic has an erasure at LSN 150. It is `Outdated`, and so is a
 //! view that reads it. When a build from LSN 160 has replaced it, it is `Clean`.
 //!
-//! `Views::survey` returns this verdict for all relations of this member, together with the catalog and the erasures
-//! from which it was made. `views/erasure.rs` decides from that `Survey` what to build again, and `plan.rs` uses it to
+//! `survey` returns this verdict for all relations of this member, together with the catalog and the erasures
+//! from which it was made. `erasure.rs` decides from that `Survey` what to build again, and `plan.rs` uses it to
 //! show the effects of an erasure in advance.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,9 @@ use daybook_sql_catalog::{Binding, CatalogItem, SqlCatalog};
 use daybook_table::Relation;
 use daybook_types::{Lsn, TopicId};
 
+use crate::relation::StoredRelation;
 use crate::relation::links::Role;
-use crate::relation::shared::SharedView;
-use crate::set::views::Views;
+use crate::set::views::{Listed, Views};
 use crate::store::state_dir::{has_checkpoint, state_name};
 use crate::types::status::ViewState;
 
@@ -45,7 +45,7 @@ pub(super) struct Survey {
 
 pub(super) struct SurveyedView {
     pub definition: Arc<CatalogItem>,
-    pub shared: Arc<SharedView>,
+    pub shared: Arc<StoredRelation>,
     pub state: String,
     pub is_replacement: bool,
     /// `None` if the view has no plan.
@@ -74,67 +74,57 @@ pub(super) enum Condition {
     Kept,
 }
 
-impl Views {
-    /// Whether an erasure has yet to replace the view. Slower than [`crate::ViewHandle::has_erased_rows`], but never late.
-    pub fn awaits_erasure(&self, name: &str) -> bool {
-        let condition = self.survey().and_then(|survey| Some(survey.views.get(name)?.condition));
-        condition == Some(Condition::Outdated)
+/// Whether an erasure has yet to replace the view. Slower than [`crate::ViewHandle::has_erased_rows`], but never late.
+pub fn awaits_erasure(views: &Views, name: &str) -> bool {
+    let condition = survey(views).and_then(|survey| Some(survey.views.get(name)?.condition));
+    condition == Some(Condition::Outdated)
+}
+
+/// Whether `view` can show erased records, because an erasure has yet to replace it. Fast, and never late.
+pub fn has_erased_rows(views: &Views, view: &crate::read::handle::ViewHandle) -> bool {
+    let is_judged = view.shared.registration.judged_erasure() >= views.shard().erasures().last_lsn();
+    // The rounds judge only the present states, and `view` can be replaced while this waits for a survey.
+    let was_replaced_with_erased_rows = || {
+        let erasures = views.shard().erasures();
+        let is_erased = |topic: &TopicId| erasures.last_of(*topic) > view.shared.free_of_erased_up_to();
+        matches!(view.shared.links().role, Role::Replaced { .. }) && view.shared.all_topics().iter().any(is_erased)
+    };
+    view.has_erased_rows() || !is_judged && (awaits_erasure(views, &view.name()) || was_replaced_with_erased_rows())
+}
+
+/// `None` if the views are closed.
+pub(super) fn survey(views: &Views) -> Option<Survey> {
+    let erasures = views.shard().erasures();
+    views.follow_definitions();
+
+    let (definitions, relations) = views.listing()?;
+    let mut survey = Survey {
+        erasures,
+        definitions: Arc::clone(&definitions),
+        catalog: views.shard().catalog(),
+        views: BTreeMap::new(),
+        tables: BTreeMap::new(),
+        sink_keeps_earlier_rows: views.options().sink_keeps_earlier_rows,
+    };
+    for (name, Listed { shared, dir, .. }) in relations.iter().filter(|(_, listed)| listed.shared.is_table) {
+        let Some(definition) = definitions.get(name) else { continue };
+        survey.tables.insert(name.clone(), survey.judge_table(Arc::clone(definition), Arc::clone(shared), dir));
     }
-
-    /// Whether `view` can show erased records, because an erasure has yet to replace it. Fast, and never late.
-    pub fn has_erased_rows(&self, view: &crate::read::handle::ViewHandle) -> bool {
-        let is_judged = *view.shared.registration.judged_erasure.lock() >= self.shard().erasures().last_lsn();
-        // The rounds judge only the present states, and `view` can be replaced while this waits for a survey.
-        let was_replaced_with_erased_rows = || {
-            let erasures = self.shard().erasures();
-            let is_erased = |topic: &TopicId| erasures.last_of(*topic) > view.shared.free_of_erased_up_to();
-            matches!(view.shared.links().role, Role::Replaced { .. }) && view.shared.all_topics().iter().any(is_erased)
-        };
-        view.has_erased_rows() || !is_judged && (self.awaits_erasure(&view.name()) || was_replaced_with_erased_rows())
-    }
-
-    /// `None` if the views are closed.
-    pub(super) fn survey(&self) -> Option<Survey> {
-        let erasures = self.shard().erasures();
-        self.inner.follow_definitions();
-
-        let set = self.inner.running.lock();
-        let definitions = set.definitions.clone().filter(|_| !set.is_closed)?;
-        let running = Vec::from_iter(definitions.inputs_first().into_iter().filter_map(|definition| {
-            let running = set.views.get(&definition.name).filter(|running| !running.shared.is_table)?;
-            let inputs = running.planned.as_ref().map(|planned| [&planned.inputs[..], &planned.stored_tables].concat());
-            Some((definition, Arc::clone(&running.shared), inputs))
-        }));
-        let tables = set.views.iter().filter(|(_, running)| running.shared.is_table).filter_map(|(name, running)| {
-            Some((Arc::clone(definitions.get(name)?), Arc::clone(&running.shared), running.dir.clone()))
-        });
-        let tables = Vec::from_iter(tables);
-        drop(set);
-
-        let mut survey = Survey {
-            erasures,
-            definitions,
-            catalog: self.shard().catalog(),
-            views: BTreeMap::new(),
-            tables: BTreeMap::new(),
-            sink_keeps_earlier_rows: self.inner.options.sink_keeps_earlier_rows,
-        };
-        for (definition, shared, dir) in tables {
-            survey.tables.insert(definition.name.clone(), survey.judge_table(definition, shared, &dir));
+    for definition in definitions.inputs_first() {
+        let Some(view) = relations.get(&definition.name).filter(|listed| !listed.shared.is_table) else { continue };
+        let shared = Arc::clone(&view.shared);
+        let inputs = view.inputs.clone();
+        // The state can also have records of a topic that was deleted.
+        let mut topics = BTreeSet::from_iter(shared.status.details().names.keys().copied());
+        match inputs.clone().or_else(|| views.bound_topics(&definition.name)) {
+            Some(read) => topics.extend(read.iter().flat_map(|input| survey.topics_of(input))),
+            None => topics.extend(survey.catalog.topics().map(|topic| topic.id)),
         }
-        for (definition, shared, inputs) in running {
-            // The state can also have records of a topic that was deleted.
-            let mut topics = BTreeSet::from_iter(shared.status.details().names.keys().copied());
-            match inputs.clone().or_else(|| self.bound_topics(&definition.name)) {
-                Some(read) => topics.extend(read.iter().flat_map(|input| survey.topics_of(input))),
-                None => topics.extend(survey.catalog.topics().map(|topic| topic.id)),
-            }
 
-            let view = SurveyedView { inputs, ..survey.judge(definition, shared, topics) };
-            survey.views.insert(view.definition.name.clone(), view);
-        }
-        Some(survey)
+        let view = SurveyedView { inputs, ..survey.judge(definition, shared, topics) };
+        survey.views.insert(view.definition.name.clone(), view);
     }
+    Some(survey)
 }
 
 impl Survey {
@@ -169,14 +159,14 @@ impl Survey {
 
     /// Decides how far a table has applied the erasures. It is never read with erased rows, so this matters only for
     /// the report.
-    fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, dir: &Path) -> SurveyedView {
+    fn judge_table(&self, definition: Arc<CatalogItem>, shared: Arc<StoredRelation>, dir: &Path) -> SurveyedView {
         let topics = BTreeSet::from_iter(definition.relation().map(|table| self.topics_of(table)).unwrap_or_default());
         let last = erasures_of(&self.erasures, &topics).next().filter(|last| last.lsn >= definition.created).cloned();
 
         // The state that is arriving from another member can be older than the erasure.
         let is_copying = matches!(shared.status.state(), ViewState::Copying { .. });
         let identity =
-            shared.published.read().as_ref().and_then(|published| Some(published.table.as_ref()?.identity.clone()));
+            shared.states.read().as_deref().and_then(|published| Some(published.table.as_ref()?.identity.clone()));
         let judge = |reached: Option<Lsn>| {
             // A closed table does not show what it has applied. If it has stored data, it is assumed to have applied
             // nothing, and otherwise it is clean.
@@ -207,7 +197,12 @@ impl Survey {
     }
 
     /// Decides whether a view can contain erased records. The views that it reads must already be in the survey.
-    fn judge(&self, definition: Arc<CatalogItem>, shared: Arc<SharedView>, topics: BTreeSet<TopicId>) -> SurveyedView {
+    fn judge(
+        &self,
+        definition: Arc<CatalogItem>,
+        shared: Arc<StoredRelation>,
+        topics: BTreeSet<TopicId>,
+    ) -> SurveyedView {
         let binding = Binding::of(&definition);
         let (state, origin) = binding.origin.clone().map(|origin| (origin.state, origin.lsn)).unwrap_or_default();
         let read = binding.results().filter_map(|name| self.views.get(name));

@@ -10,14 +10,16 @@ use daybook_dataflow::{InputSample, choose_join_order};
 use daybook_query::{SqlError, to_sql_error};
 use daybook_sql_catalog::SqlCatalog;
 use daybook_table::Relation;
+use daybook_types::Lsn;
 
-use super::Views;
 use crate::plan::compiled::Compiled;
 use crate::plan::names::Input;
+use crate::read::snapshot::Snapshot;
+use crate::set::check::Checker;
 
-impl Views {
+impl Checker<'_> {
     /// Gives a query that was just planned over the catalog `definitions` its order of joins.
-    pub(super) fn with_ordered_joins(
+    pub(crate) fn with_ordered_joins(
         &self,
         mut compiled: Compiled,
         definitions: &SqlCatalog,
@@ -42,15 +44,22 @@ impl Views {
     /// The first batch of a table or a view. It does not wait for a relation that is behind or is being built.
     fn sample_of_stored(&self, name: &str, definitions: &SqlCatalog) -> Option<InputSample> {
         let definition = definitions.get(name)?;
-        let stored = if definition.is_stored_table() { self.table_rows(definition) } else { self.view_of(definition) }?;
+        let stored = if definition.is_stored_table() {
+            self.views.table_rows(definition)
+        } else {
+            self.views.view_of(definition)
+        }?;
 
-        let rows = stored.shared.snapshot(None).ok().and_then(|mut batches| batches.next()?.ok());
+        let rows = Snapshot::latest(&stored.shared, Lsn(0))
+            .and_then(|latest| latest.rows())
+            .ok()
+            .and_then(|mut batches| batches.next()?.ok());
         Some(InputSample { count: usize::try_from(stored.row_count()).ok()?, rows })
     }
 
     /// Only counts the records that the topics of a relation have received.
     fn sample_of_records(&self, relation: &Relation) -> Option<InputSample> {
-        let shard = &self.inner.shard;
+        let shard = self.views.shard();
         let cut = shard.cut_of(&relation.topics(&shard.catalog()).ok()?);
         let used = cut.partitions().map(|(id, cut)| shard.offset_gaps(id).count(daybook_types::Offset(0)..cut.end));
         let records = used.fold(0, i64::saturating_add);

@@ -10,7 +10,7 @@
 //!
 //! # One round
 //!
-//! `views/erasure.rs` calls `clean_outputs` in each round, with a `Survey` of all relations. That says up to which LSN
+//! `erasure.rs` calls `clean_outputs` in each round, with a `Survey` of all relations. That says up to which LSN
 //! each relation has applied the erasures (`done`), and whether it is `Clean`, is `Outdated`, or is `Kept` with its
 //! erased data at the request of the user. For each output:
 //!
@@ -98,199 +98,197 @@ struct SinkReport {
     written: WrittenLocations,
 }
 
-impl Views {
-    /// Returns the erasures that a sink or the changelog of a view must handle, at most once in each round. Returns
-    /// `None` if they were found for another version of its definition than `altered`, or if the LSN up to which it has
-    /// `written` its target is too early. For a sink with several tables, it omits the erasures of the tables for which
-    /// `is_current` is false.
-    pub fn take_follow_ups(
-        &self,
-        sink: &str,
-        altered: Lsn,
-        written: Lsn,
-        is_current: impl Fn(&SinkTableName) -> bool,
-    ) -> Option<FollowUps> {
-        let mut all = self.inner.sink_follow_ups.lock();
-        let (_, due) = all.get(sink).filter(|(version, _)| *version == altered)?;
-        let due = Some(due.clone().of_tables(is_current)).filter(|due| due.lsn <= written)?;
-        all.remove(sink);
-        due.remaining(self.shard())
-    }
+/// Returns the erasures that a sink or the changelog of a view must handle, at most once in each round. Returns
+/// `None` if they were found for another version of its definition than `altered`, or if the LSN up to which it has
+/// `written` its target is too early. For a sink with several tables, it omits the erasures of the tables for which
+/// `is_current` is false.
+pub fn take_follow_ups(
+    views: &Views,
+    sink: &str,
+    altered: Lsn,
+    written: Lsn,
+    is_current: impl Fn(&SinkTableName) -> bool,
+) -> Option<FollowUps> {
+    let mut all = views.erasure_work().follow_ups.lock();
+    let (_, due) = all.get(sink).filter(|(version, _)| *version == altered)?;
+    let due = Some(due.clone().of_tables(is_current)).filter(|due| due.lsn <= written)?;
+    all.remove(sink);
+    due.remaining(views.shard())
+}
 
-    /// The last LSN at which an erasure gave a view or a table of a sink its current state.
-    pub fn sink_rebuilt_at(&self, sink: &SinkDefinition) -> Option<Lsn> {
-        let catalog = self.shard().catalog();
-        let erasures = self.shard().erasures();
-        let rebuilt_at = |stored: &Arc<CatalogItem>| {
-            let Ok(table) = stored.table() else { return Binding::of(stored).rebuilt_at() };
-            Some(erasures.last_of(catalog.topic(&table.topic)?.id)).filter(|last| *last > Lsn(0))
+/// The last LSN at which an erasure gave a view or a table of a sink its current state.
+pub fn sink_rebuilt_at(views: &Views, sink: &SinkDefinition) -> Option<Lsn> {
+    let catalog = views.shard().catalog();
+    let erasures = views.shard().erasures();
+    let rebuilt_at = |stored: &Arc<CatalogItem>| {
+        let Ok(table) = stored.table() else { return Binding::of(stored).rebuilt_at() };
+        Some(erasures.last_of(catalog.topic(&table.topic)?.id)).filter(|last| *last > Lsn(0))
+    };
+    stored_inputs(sink, &views.definitions()).iter().filter_map(rebuilt_at).max()
+}
+
+/// Does one round for all outputs. Stores the erasures that are ready for [`take_follow_ups`], and returns
+/// the lines of the report.
+pub(super) fn clean_outputs(views: &Views, survey: &Survey) -> Vec<LocationReport> {
+    let mut locations = Vec::from_iter(abandoned_tables(views, survey).into_iter().map(AbandonedData::report));
+    let mut by_definition = BTreeMap::new();
+    for output in outputs(views, survey) {
+        let condition = output.view.map_or(Condition::Clean, |view| view.condition);
+        let since = output.since();
+        let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
+        let topics = Vec::from_iter(output.inputs.iter().copied());
+        // An output that no erasure concerns has no work. It is still listed if it reads a topic that is derived
+        // from another one, so that the report can name it if an erasure does not reach that topic.
+        let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
+            if condition != Condition::Kept && output.topic.is_none() && survey.has_derived(&output.inputs) {
+                locations.push(location_report(output.location, topics, survey.erasures.last_lsn(), ""));
+            }
+            continue;
         };
-        stored_inputs(sink, &self.definitions()).iter().filter_map(rebuilt_at).max()
-    }
 
-    /// Does one round for all outputs. Stores the erasures that are ready for [`Self::take_follow_ups`], and returns
-    /// the lines of the report.
-    pub(super) fn clean_outputs(&self, survey: &Survey) -> Vec<LocationReport> {
-        let mut locations = Vec::from_iter(self.abandoned_tables(survey).into_iter().map(AbandonedData::report));
-        let mut by_definition = BTreeMap::new();
-        for output in self.outputs(survey) {
-            let condition = output.view.map_or(Condition::Clean, |view| view.condition);
-            let since = output.since();
-            let last = erasures_of(&survey.erasures, &output.inputs).next().map(|last| last.lsn);
-            let topics = Vec::from_iter(output.inputs.iter().copied());
-            // An output that no erasure concerns has no work. It is still listed if it reads a topic that is derived
-            // from another one, so that the report can name it if an erasure does not reach that topic.
-            let Some(last) = last.filter(|last| *last >= since && condition != Condition::Kept) else {
-                if condition != Condition::Kept && output.topic.is_none() && survey.has_derived(&output.inputs) {
-                    locations.push(location_report(output.location, topics, survey.erasures.last_lsn(), ""));
-                }
-                continue;
-            };
-
-            let out_of_reach = |name: String, reason: &str| LocationReport {
-                is_out_of_reach: true,
-                ..location_report(name, topics.clone(), before(since), reason)
-            };
-            if let Some(reason) = &output.remains {
-                locations.push(out_of_reach(format!("target of {}", output.location), reason));
-            }
-
-            let parents = output.unhandled(survey);
-            locations.extend(self.abandoned_data(survey, &output).map(AbandonedData::report));
-            if let Some(reason) = parents.first().and_then(|_| self.foreign_records(&output)) {
-                locations.push(out_of_reach(output.location, &reason));
-                continue;
-            }
-            let done = parents.first().map_or(survey.erasures.last_lsn(), |first| before(first.lsn));
-            let rewrites = output.topic.as_ref().map(|(topic, _)| *topic);
-            locations.push(LocationReport {
-                rewrites,
-                ..location_report(output.location.clone(), topics, done, output.reason(condition))
-            });
-
-            let view = output.view;
-            let table = output.table.clone();
-            let (_, unhandled) = by_definition.entry(output.definition.id).or_insert((output, Unhandled::default()));
-            unhandled.add(parents, view, table, last);
+        let out_of_reach = |name: String, reason: &str| LocationReport {
+            is_out_of_reach: true,
+            ..location_report(name, topics.clone(), before(since), reason)
+        };
+        if let Some(reason) = &output.remains {
+            locations.push(out_of_reach(format!("target of {}", output.location), reason));
         }
 
-        let due = by_definition.into_values().filter_map(|(output, unhandled)| {
-            Some((output.definition.name.clone(), (output.definition.altered, unhandled.due(output)?)))
+        let parents = output.unhandled(survey);
+        locations.extend(abandoned_data(views, survey, &output).map(AbandonedData::report));
+        if let Some(reason) = parents.first().and_then(|_| foreign_records(views, &output)) {
+            locations.push(out_of_reach(output.location, &reason));
+            continue;
+        }
+        let done = parents.first().map_or(survey.erasures.last_lsn(), |first| before(first.lsn));
+        let rewrites = output.topic.as_ref().map(|(topic, _)| *topic);
+        locations.push(LocationReport {
+            rewrites,
+            ..location_report(output.location.clone(), topics, done, output.reason(condition))
         });
-        *self.inner.sink_follow_ups.lock() = due.collect();
-        locations
+
+        let view = output.view;
+        let table = output.table.clone();
+        let (_, unhandled) = by_definition.entry(output.definition.id).or_insert((output, Unhandled::default()));
+        unhandled.add(parents, view, table, last);
     }
 
-    /// The target or the columns that a sink with one input has abandoned, and would otherwise clean.
-    pub(super) fn abandoned_data(&self, survey: &Survey, output: &Output<'_>) -> Option<AbandonedData> {
-        // A topic records by itself who has written it.
-        if output.appends() || output.topic.is_some() || output.remains.is_some() {
-            return None;
-        }
-        let sink = output.definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
-        let written = self.written_locations(sink)?;
+    let due = by_definition.into_values().filter_map(|(output, unhandled)| {
+        Some((output.definition.name.clone(), (output.definition.altered, unhandled.due(output)?)))
+    });
+    *views.erasure_work().follow_ups.lock() = due.collect();
+    locations
+}
 
-        Some(AbandonedData {
-            reason: written.abandoned("")?,
-            location: format!("earlier data of {}", output.location),
-            topics: output.inputs.clone(),
-            done: last_handled(survey, sink, &output.inputs, &written).unwrap_or(before(output.since())),
+/// The target or the columns that a sink with one input has abandoned, and would otherwise clean.
+pub(super) fn abandoned_data(views: &Views, survey: &Survey, output: &Output<'_>) -> Option<AbandonedData> {
+    // A topic records by itself who has written it.
+    if output.appends() || output.topic.is_some() || output.remains.is_some() {
+        return None;
+    }
+    let sink = output.definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
+    let written = written_locations(views, sink)?;
+
+    Some(AbandonedData {
+        reason: written.abandoned("")?,
+        location: format!("earlier data of {}", output.location),
+        topics: output.inputs.clone(),
+        done: last_handled(survey, sink, &output.inputs, &written).unwrap_or(before(output.since())),
+    })
+}
+
+/// Finds the tables and columns that sinks with several tables no longer update. It includes the tables that have
+/// left a sink, which are not outputs.
+pub(super) fn abandoned_tables(views: &Views, survey: &Survey) -> Vec<AbandonedData> {
+    let definitions = &survey.definitions;
+    let mut found = Vec::new();
+    for definition in definitions.of_kind(DefinitionKind::Sink) {
+        let Some(sink) = definition.sink().ok().filter(|sink| sink.input.has_several_tables()) else { continue };
+        let Some(written) = written_locations(views, sink) else { continue };
+
+        let mut current = BTreeMap::new();
+        for table in definitions.tables_of_sink(sink) {
+            current.insert(definitions.name_in_sink(sink, &table).to_string(), survey.relation(&table.name));
+        }
+
+        // A location without topics would concern every erasure.
+        for (name, topics) in written.tables().iter().filter(|(_, topics)| !topics.is_empty()) {
+            let reason = match current.get(name) {
+                Some(Some(_)) => written.abandoned(&format!("{name}.")),
+                _ => Some(TABLE_HAS_LEFT.to_owned()),
+            };
+            let handled =
+                || last_handled(survey, sink, topics, &written).filter(|_| remains(survey, sink, true).is_none());
+            found.extend(reason.map(|reason| AbandonedData {
+                location: format!("earlier data of sink {}, table {name}", sink.name),
+                topics: topics.clone(),
+                reason,
+                done: handled().unwrap_or(before(definition.created)),
+            }));
+        }
+    }
+    found
+}
+
+fn written_locations(views: &Views, sink: &SinkDefinition) -> Option<WrittenLocations> {
+    let stored = views.shard().sink(sink.name.clone()).report;
+    Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
+}
+
+/// Why the earlier records of a changelog topic must stay. `None` unless the topic begins with records that no view
+/// has written.
+pub(super) fn foreign_records(views: &Views, output: &Output<'_>) -> Option<String> {
+    let (topic, name) = output.topic.as_ref().filter(|_| output.is_changelog())?;
+    let first = first_records(views.shard(), *topic).ok()?;
+    first
+        .iter()
+        .any(|(_, record)| !is_changelog_record(record))
+        .then(|| format!("topic \"{name}\" begins with records that no view wrote; erase it separately"))
+}
+
+/// Lists all changelogs, sinks, tables of sinks and scheduled views, each with the topics from which its rows come.
+pub(super) fn outputs<'s>(views: &Views, survey: &'s Survey) -> Vec<Output<'s>> {
+    let find = |name: &str| survey.catalog.topic(name).map(|topic| (topic.id, name.to_owned()));
+    let changelogs = survey.named_views().filter_map(|(name, view)| {
+        let (topic, topic_name) = find(view.shared.topic.as_deref()?)?;
+        Some(Output {
+            location: format!("changelog of view {name}"),
+            definition: &view.definition,
+            id: topic.0,
+            view: Some(view),
+            inputs: view.all_topics.clone(),
+            topic: Some((topic, topic_name)),
+            remains: None,
+            table: None,
         })
-    }
+    });
 
-    /// Finds the tables and columns that sinks with several tables no longer update. It includes the tables that have
-    /// left a sink, which are not outputs.
-    pub(super) fn abandoned_tables(&self, survey: &Survey) -> Vec<AbandonedData> {
-        let definitions = &survey.definitions;
-        let mut found = Vec::new();
-        for definition in definitions.of_kind(DefinitionKind::Sink) {
-            let Some(sink) = definition.sink().ok().filter(|sink| sink.input.has_several_tables()) else { continue };
-            let Some(written) = self.written_locations(sink) else { continue };
+    let sinks = survey.definitions.of_kind(DefinitionKind::Sink).filter_map(|definition| {
+        let sink = definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
+        let view = view_of(sink, &survey.definitions).and_then(|name| survey.relation(&name));
+        let inputs = match view {
+            Some(view) => view.all_topics.clone(),
+            None => BTreeSet::from([views.shard().sink(sink.name.clone()).needed?.topic]),
+        };
 
-            let mut current = BTreeMap::new();
-            for table in definitions.tables_of_sink(sink) {
-                current.insert(definitions.name_in_sink(sink, &table).to_string(), survey.relation(&table.name));
-            }
-
-            // A location without topics would concern every erasure.
-            for (name, topics) in written.tables().iter().filter(|(_, topics)| !topics.is_empty()) {
-                let reason = match current.get(name) {
-                    Some(Some(_)) => written.abandoned(&format!("{name}.")),
-                    _ => Some(TABLE_HAS_LEFT.to_owned()),
-                };
-                let handled =
-                    || last_handled(survey, sink, topics, &written).filter(|_| remains(survey, sink, true).is_none());
-                found.extend(reason.map(|reason| AbandonedData {
-                    location: format!("earlier data of sink {}, table {name}", sink.name),
-                    topics: topics.clone(),
-                    reason,
-                    done: handled().unwrap_or(before(definition.created)),
-                }));
-            }
-        }
-        found
-    }
-
-    fn written_locations(&self, sink: &SinkDefinition) -> Option<WrittenLocations> {
-        let stored = self.shard().sink(sink.name.clone()).report;
-        Some(serde_json::from_slice::<SinkReport>(&stored).ok()?.written)
-    }
-
-    /// Why the earlier records of a changelog topic must stay. `None` unless the topic begins with records that no view
-    /// has written.
-    pub(super) fn foreign_records(&self, output: &Output<'_>) -> Option<String> {
-        let (topic, name) = output.topic.as_ref().filter(|_| output.is_changelog())?;
-        let first = first_records(self.shard(), *topic).ok()?;
-        first
-            .iter()
-            .any(|(_, record)| !is_changelog_record(record))
-            .then(|| format!("topic \"{name}\" begins with records that no view wrote; erase it separately"))
-    }
-
-    /// Lists all changelogs, sinks, tables of sinks and scheduled views, each with the topics from which its rows come.
-    pub(super) fn outputs<'s>(&self, survey: &'s Survey) -> Vec<Output<'s>> {
-        let find = |name: &str| survey.catalog.topic(name).map(|topic| (topic.id, name.to_owned()));
-        let changelogs = survey.named_views().filter_map(|(name, view)| {
-            let (topic, topic_name) = find(view.shared.topic.as_deref()?)?;
-            Some(Output {
-                location: format!("changelog of view {name}"),
-                definition: &view.definition,
-                id: topic.0,
-                view: Some(view),
-                inputs: view.all_topics.clone(),
-                topic: Some((topic, topic_name)),
-                remains: None,
-                table: None,
-            })
-        });
-
-        let sinks = survey.definitions.of_kind(DefinitionKind::Sink).filter_map(|definition| {
-            let sink = definition.sink().ok().filter(|sink| !sink.input.has_several_tables())?;
-            let view = view_of(sink, &survey.definitions).and_then(|name| survey.relation(&name));
-            let inputs = match view {
-                Some(view) => view.all_topics.clone(),
-                None => BTreeSet::from([self.shard().sink(sink.name.clone()).needed?.topic]),
-            };
-
-            let upserts = view.is_some() && !sink.requires_appends();
-            let topic = sink.written_topic().filter(|_| upserts).and_then(find);
-            let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
-            let remains = remains(survey, sink, upserts);
-            Some(Output {
-                location: format!("sink {}", sink.name),
-                definition,
-                id,
-                view,
-                inputs,
-                topic,
-                remains,
-                table: None,
-            })
-        });
-        let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
-        let scheduled = survey.definitions.all().filter_map(|view| output_of_scheduled(survey, view));
-        changelogs.chain(sinks).chain(tables).chain(scheduled).collect()
-    }
+        let upserts = view.is_some() && !sink.requires_appends();
+        let topic = sink.written_topic().filter(|_| upserts).and_then(find);
+        let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
+        let remains = remains(survey, sink, upserts);
+        Some(Output {
+            location: format!("sink {}", sink.name),
+            definition,
+            id,
+            view,
+            inputs,
+            topic,
+            remains,
+            table: None,
+        })
+    });
+    let tables = survey.definitions.of_kind(DefinitionKind::Sink).flat_map(|sink| outputs_of_tables(survey, sink));
+    let scheduled = survey.definitions.all().filter_map(|view| output_of_scheduled(survey, view));
+    changelogs.chain(sinks).chain(tables).chain(scheduled).collect()
 }
 
 impl AbandonedData {

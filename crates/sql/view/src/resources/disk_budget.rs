@@ -6,14 +6,13 @@
 //! free. Tables never ask: they grow only with the log, which has its own limit.
 //!
 //! A *checkpoint* writes the changed state of a view to its key-value store in one batch. A *step* takes the view from
-//! one LSN to a later one, and its phase `is_exact` between two steps. `RunContext` (`run_context.rs`) has the
-//! directory and the options of a running view. The *column cache* has files that only speed up scans, so they can be
-//! deleted to make room.
+//! one LSN to a later one, and its phase `is_exact` between two steps. A switch asks in the same way for its difference.
+//! The *column cache* has files that only speed up scans, so they can be deleted to make room.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::maintain::run_context::RunContext;
+use crate::types::options::ViewOptions;
 use crate::types::phase::Phase;
 use crate::types::run_error::RunError;
 
@@ -36,6 +35,13 @@ pub(crate) struct DiskBudget {
     since: Instant,
 }
 
+/// The disk that has `dir`.
+#[derive(Clone, Copy)]
+pub(crate) struct Disk<'a> {
+    pub dir: &'a Path,
+    pub options: &'a ViewOptions,
+}
+
 /// Why a checkpoint was refused.
 pub(crate) struct Shortage {
     growth_bytes: u64,
@@ -55,7 +61,7 @@ impl DiskBudget {
     }
 
     /// Decides whether a view with files of `stored_bytes` may write `batch_bytes` more.
-    pub fn admit(&mut self, context: &RunContext, stored_bytes: u64, batch_bytes: u64) -> Result<(), Shortage> {
+    pub fn admit(&mut self, disk: Disk<'_>, stored_bytes: u64, batch_bytes: u64) -> Result<(), Shortage> {
         let growth_bytes = (stored_bytes + batch_bytes).saturating_sub(self.base_bytes);
         let has_grown = growth_bytes >= GROWTH_BYTES_MIN;
         let is_period_over = self.since.elapsed() >= GROWTH_PERIOD;
@@ -64,9 +70,9 @@ impl DiskBudget {
         }
 
         // A batch is written to the journal, and then to a file.
-        let reserved_bytes = DiskSpace::of(&context.dir).map_or(0, |disk| disk.reserved_bytes);
+        let reserved_bytes = DiskSpace::of(disk.dir).map_or(0, |disk| disk.reserved_bytes);
         let needed_bytes = reserved_bytes + 2 * batch_bytes + growth_bytes.min(MERGE_BYTES_MAX);
-        if !context.make_disk_room(needed_bytes) {
+        if !disk.make_room(needed_bytes) {
             return if has_grown { Err(Shortage { growth_bytes, needed_bytes }) } else { Ok(()) };
         }
 
@@ -93,10 +99,10 @@ impl Shortage {
     }
 }
 
-impl RunContext {
+impl Disk<'_> {
     /// Returns whether `bytes` are free, or the disk cannot be measured. The column cache shrinks if that is enough.
-    pub fn make_disk_room(&self, bytes: u64) -> bool {
-        let missing_bytes = DiskSpace::of(&self.dir).map_or(0, |disk| bytes.saturating_sub(disk.free_bytes));
+    pub fn make_room(self, bytes: u64) -> bool {
+        let missing_bytes = DiskSpace::of(self.dir).map_or(0, |disk| bytes.saturating_sub(disk.free_bytes));
         missing_bytes == 0 || self.options.column_cache.release_disk(missing_bytes)
     }
 }
