@@ -35,7 +35,6 @@ pub(crate) mod slow_input;
 pub(crate) mod view_progress;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
@@ -62,7 +61,7 @@ use self::scan_order::with_ordered_scans;
 use self::slow_input::UnfinishedWait;
 use crate::authorize::privileges::Privileges;
 use crate::context::output;
-use crate::context::read_at::ReadAt;
+use crate::context::read_at::{ReadAt, ReadRules};
 use crate::context::requested_position::RequestedPosition;
 use crate::context::settings::Settings;
 use crate::plan::checked::CheckedPlan;
@@ -169,15 +168,17 @@ impl Reader<'_> {
                 }
                 continue;
             }
-            self.at.set(cut.clone());
-            self.at.is_as_of.store(is_as_of, Ordering::Relaxed);
             // A stale read takes the position of its slowest view, which another attempt would not change.
             let is_stale = matches!(wanted, RequestedPosition::Available) && !planned.uses.views.is_empty();
             let may_choose_again = !is_fixed && !is_stale;
-            self.at.may_choose_again.store(may_choose_again, Ordering::Relaxed);
-            self.at.may_plan_again.store(self.earliest.is_some(), Ordering::Relaxed);
-            self.at.is_past.store(is_past, Ordering::Relaxed);
-            self.at.allows_partial_history.store(self.settings.partial_history(), Ordering::Relaxed);
+            let rules = ReadRules {
+                is_as_of,
+                is_past,
+                allows_partial_history: self.settings.partial_history(),
+                may_choose_again,
+                may_plan_again: self.earliest.is_some(),
+            };
+            self.at.set(cut.clone(), rules);
             prepare_tables(planned, self.at, cut.lsn).await;
 
             let expects_unfit_rows = can_have_unfit_rows(planned);

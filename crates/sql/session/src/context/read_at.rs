@@ -34,7 +34,7 @@ use crate::context::written_rows::WrittenRows;
 /// and sets the position before it builds the physical plan.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAt {
-    cut: Mutex<Option<Cut>>,
+    position: Mutex<Option<(Cut, ReadRules)>>,
     reports: Mutex<Reports>,
     /// The relations whose scans were planned since the position was set.
     pub scanned: Mutex<Vec<Arc<Relation>>>,
@@ -49,16 +49,6 @@ pub(crate) struct ReadAt {
     pub sequences: Mutex<crate::context::sequences::SessionSequences>,
     /// The rows that the running write makes readable for its own queries. `None` outside a write.
     pub written: Mutex<Option<WrittenRows>>,
-    /// Whether the query has AS OF, and so does not see `writes`.
-    pub is_as_of: AtomicBool,
-    /// Whether the query or its transaction has AS OF.
-    pub is_past: AtomicBool,
-    /// The setting `daybook.partial_history`, which accepts a result although the log no longer has all of its input.
-    pub allows_partial_history: AtomicBool,
-    /// Whether the statement tries a later position if a table can no longer be read at this one.
-    pub may_choose_again: AtomicBool,
-    /// Whether the statement is planned again if a migration has replaced the stored rows of a table that it reads.
-    pub may_plan_again: AtomicBool,
     /// Whether functions must have no effect outside the session. It is never reset.
     pub only_reads: AtomicBool,
     /// All definitions, if the open transaction has changed any.
@@ -69,6 +59,21 @@ pub(crate) struct ReadAt {
     pub lock_calls: Mutex<Option<Vec<LockCall>>>,
     pub cursors: Mutex<Vec<Arc<Declaration>>>,
     pub files: daybook_files::StatementFiles,
+}
+
+/// How the scans of a statement treat its cut. By default they read exactly there, and see the writes of the transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadRules {
+    /// Whether the query has AS OF, and so does not see the writes of its transaction.
+    pub is_as_of: bool,
+    /// Whether the query or its transaction has AS OF.
+    pub is_past: bool,
+    /// The setting `daybook.partial_history`, which accepts a result although the log no longer has all of its input.
+    pub allows_partial_history: bool,
+    /// Whether the statement tries a later position if a table can no longer be read at this one.
+    pub may_choose_again: bool,
+    /// Whether the statement is planned again if a migration has replaced the stored rows of a table that it reads.
+    pub may_plan_again: bool,
 }
 
 /// A row of `pg_cursors`.
@@ -94,8 +99,8 @@ impl ReadAt {
         self.uncommitted.lock().clone().unwrap_or_else(|| self.temporary.add_to(shared.definitions()))
     }
 
-    pub fn set(&self, cut: Cut) {
-        *self.cut.lock() = Some(cut);
+    pub fn set(&self, cut: Cut, rules: ReadRules) {
+        *self.position.lock() = Some((cut, rules));
         self.reports.lock().clear();
         self.scanned.lock().clear();
         self.indexes.lock().clear();
@@ -138,7 +143,11 @@ impl ReadAt {
 
     /// The cut at which the statement reads tables.
     pub fn cut(&self) -> Cut {
-        self.cut.lock().clone().unwrap_or_else(Cut::empty)
+        self.position.lock().as_ref().map_or_else(Cut::empty, |(cut, _)| cut.clone())
+    }
+
+    pub fn rules(&self) -> ReadRules {
+        self.position.lock().as_ref().map(|(_, rules)| *rules).unwrap_or_default()
     }
 
     /// Whether a statement that writes is running, or the open transaction has written.
@@ -148,7 +157,7 @@ impl ReadAt {
     }
 
     pub fn lsn(&self) -> Lsn {
-        self.cut.lock().as_ref().map_or(Lsn(0), |cut| cut.lsn)
+        self.position.lock().as_ref().map_or(Lsn(0), |(cut, _)| cut.lsn)
     }
 }
 

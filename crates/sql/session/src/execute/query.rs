@@ -22,7 +22,6 @@
 //! `select` and `copy` with the parsed statement `kind`, whose address identifies its plan in the cache.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
@@ -424,8 +423,8 @@ async fn rows_at(
 fn is_outdated(session: &SessionState, planned: &Planned) -> bool {
     let has_replaced_view = planned.has_replaced_view(&session.shared);
     let current = session.definitions();
-    let has_altered_table = session.at.may_plan_again.load(Ordering::Relaxed)
-        && planned.uses.tables.iter().any(|table| table.rows.is_stopping());
+    let has_altered_table =
+        session.at.rules().may_plan_again && planned.uses.tables.iter().any(|table| table.rows.is_stopping());
     let has_old_restrictions = !planned.policies.are_current(&session.privileges.identity, &current)
         || !planned.columns_of_views.are_current(&current)
         || planned.has_replaced_query(&session.privileges, &planned.definitions, &current);

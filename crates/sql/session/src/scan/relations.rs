@@ -12,7 +12,6 @@
 //! events of event streams.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -100,7 +99,7 @@ impl TopicScan {
         let Err(error) = refuse_compacted_versions(&self.shard, std::slice::from_ref(&self.relation)) else {
             return Ok(());
         };
-        if !self.at.allows_partial_history.load(Ordering::Relaxed) {
+        if !self.at.rules().allows_partial_history {
             let hint = "join with row_versions of the table, or SET daybook.partial_history = on to use the versions \
                         that remain";
             return Err(DataFusionError::External(Box::new(error.with_hint(hint))));
@@ -153,7 +152,7 @@ impl TopicScan {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut uncommitted = None;
         if let Relation::Table { definition, .. } = &*self.relation
-            && !self.at.is_as_of.load(Ordering::Relaxed)
+            && !self.at.rules().is_as_of
         {
             let read = self.at.read_writes(&self.shard, definition, |writes| Ok(writes.uncommitted(&definition.topic)));
             uncommitted = read.map_err(|error| DataFusionError::External(Box::new(error)))?;
@@ -192,7 +191,7 @@ impl TopicScan {
             .with_order(self.is_in_order)
             .with_counts(self.reports_size)
             .with_report(self.at.report(&self.relation))
-            .without_hidden_events(self.at.is_past.load(Ordering::Relaxed))?;
+            .without_hidden_events(self.at.rules().is_past)?;
         // A filter `stream = '…'` on events is served by the index of that stream, without a scan of the topic.
         let stream = filters.iter().find_map(|filter| table.of_stream(fixed(filter, "stream")?.try_as_str()??));
         if stream.is_none()

@@ -13,7 +13,6 @@
 //! the physical plan is built. Its field `at` has that LSN, the *position*, and the other state of the statement.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use datafusion::arrow::compute::filter_record_batch;
@@ -74,7 +73,7 @@ impl TopicScan {
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         // If the filters give the whole primary key, `lookup` can find the rows without waiting for the stored ones.
         let keys = key_values(state, definition, filters);
-        let is_as_of = self.at.is_as_of.load(Ordering::Relaxed);
+        let is_as_of = self.at.rules().is_as_of;
         if let Some((lookup, keys)) = self.lookup.as_ref().filter(|_| !is_as_of).zip(keys.as_deref())
             && let Some(rows) = lookup.rows(keys).await
         {
@@ -113,7 +112,7 @@ impl TopicScan {
             // The table no longer retains the position, or has applied it in one step together with later entries.
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
                 // After the internal error `PASSED`, the statement tries a later position.
-                if self.at.may_choose_again.load(Ordering::Relaxed) {
+                if self.at.rules().may_choose_again {
                     return Err(external(SqlError::new(PASSED, error.to_string())));
                 }
                 return self.fall_back_to_replay(
@@ -123,9 +122,7 @@ impl TopicScan {
             }
             // After a migration, the stored table stops and is opened again with the new columns. Planning the
             // statement again is much faster than a replay.
-            Err(SnapshotError::Unreadable { .. })
-                if table.rows.is_stopping() && self.at.may_plan_again.load(Ordering::Relaxed) =>
-            {
+            Err(SnapshotError::Unreadable { .. }) if table.rows.is_stopping() && self.at.rules().may_plan_again => {
                 let message = format!("table \"{}\" was altered while the statement began", definition.name);
                 let error = SqlError::new(sqlstate::SERIALIZATION_FAILURE, message);
                 return Err(external(error.with_hint("run the statement again")));
@@ -221,7 +218,7 @@ impl TopicScan {
             topic.is_some_and(|topic| last_loss(table, &self.shard.topic_history(topic)) > table.stored_since());
         // A query with `AS OF` has its own check for lost records, which `daybook.partial_history` can turn off. A
         // position without the offsets of the partitions allows no replay at all.
-        if (!has_lost_records || self.at.is_past.load(Ordering::Relaxed)) && !lacks_offsets(&self.at.cut()) {
+        if (!has_lost_records || self.at.rules().is_past) && !lacks_offsets(&self.at.cut()) {
             return Ok(None);
         }
 

@@ -18,7 +18,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::physical_plan::execute_stream;
 use daybook_auth::Resource;
@@ -40,6 +39,7 @@ use tokio::time::{Instant, sleep};
 use super::lookup::{defined_source, refuse_mirror, source_control};
 use super::wait::{Obstacle, Patience, RETRY_PAUSE, blocked_error, catch_up_source, require_in_queries};
 use crate::authorize::privileges::Privileges;
+use crate::context::read_at::ReadRules;
 use crate::context::settings::Settings;
 use crate::execute::answer::Answer;
 use crate::execute::placement::refuse_absent_table;
@@ -280,12 +280,10 @@ async fn read_both_sides(
     };
     let context = session.context();
     let cut = session.shared.shard.cut();
-    session.at.set(cut.clone());
-    // The scan takes its position from `session.at`, where an earlier query can have left these flags set. It must read
-    // exactly at `cut`, as a query without `AS OF`.
-    for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
-        flag.store(false, Ordering::Relaxed);
-    }
+    session.at.set(
+        cut.clone(),
+        ReadRules { allows_partial_history: session.settings.partial_history(), ..ReadRules::default() },
+    );
 
     // A value that does not fit its column becomes a placeholder, instead of failing the scan. The replay of the topic
     // has the same placeholders, and the report counts their rows as rejected.

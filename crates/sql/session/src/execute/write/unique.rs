@@ -14,7 +14,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
@@ -30,7 +29,7 @@ use super::existing_rows::find_rows;
 use super::run::{Run, selected};
 use super::unique_claims::{Claims, UniqueIndex};
 use crate::context::engine_context::EngineContext;
-use crate::context::read_at::ReadAt;
+use crate::context::read_at::{ReadAt, ReadRules};
 use crate::execute::session_state::SessionState;
 use crate::read::interruptible_plan::interruptible;
 use crate::scan::relations::TopicScan;
@@ -183,12 +182,10 @@ async fn scanned_holders(
     };
 
     let snapshot = write_snapshot(session).await?;
-    session.at.set(snapshot);
-    // The scan takes its position from `session.at`, where an earlier query can have left these flags set. It must read
-    // exactly at the snapshot, and see the writes of the transaction.
-    for flag in [&session.at.is_as_of, &session.at.is_past, &session.at.may_choose_again] {
-        flag.store(false, Ordering::Relaxed);
-    }
+    // The scan must read exactly at the snapshot, and see the writes of the transaction.
+    session
+        .at
+        .set(snapshot, ReadRules { is_as_of: false, is_past: false, may_choose_again: false, ..session.at.rules() });
 
     let context = session.context();
     // A stored value that does not fit its column becomes a placeholder, instead of failing this scan. The caller looks

@@ -10,7 +10,6 @@
 //! returns `None`, and the query runs with a physical plan instead.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
@@ -157,7 +156,7 @@ impl Read {
         at: &Arc<ReadAt>,
         values: &[ScalarValue],
     ) -> Option<RecordBatch> {
-        let table = self.table.as_ref().filter(|_| self.range.is_none() && !at.is_as_of.load(Ordering::Relaxed))?;
+        let table = self.table.as_ref().filter(|_| self.range.is_none() && !at.rules().is_as_of)?;
         let writable = table.writable.as_ref()?;
         let key = self.key_values(values).filter(|key| !key.iter().any(ScalarValue::is_null))?;
 
