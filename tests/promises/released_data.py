@@ -4,7 +4,8 @@ import json
 
 import psycopg
 from deployment import Deployment
-from harness import ROOT, later_clock, run
+from harness import ROOT, later_clock, run, wait_until
+from webhooks import SECRET, Receiver
 
 FIXTURES = ROOT / "crates" / "test" / "harness" / "fixtures"
 WITHOUT_APPLICATION = "data-0.2.0.tar.gz"
@@ -19,6 +20,25 @@ def test_an_application_continues_on_the_data_of_each_release():
 
 def test_the_data_of_each_release_does_not_expire():
     continue_each_release(days_later=3650)
+
+
+def test_sinks_that_were_paused_during_replacements_send_only_the_difference():
+    for days_later in (0, 3650):
+        app = Deployment(settings=FAST_CLEANING)
+        app.data.mkdir()
+        run("tar", "-xmzf", FIXTURES / "paused-sinks-0.3.0.tar.gz", "-C", app.data)
+        if days_later:
+            later_clock.set_ahead(app, days_later)
+        assert len(list(app.data.rglob("handovers/*"))) == 5, "each sink has one for each replacement that it has missed"
+
+        since_second = [("deleted", 4), ("upserted", 3, 30), ("upserted", 5, 50)]
+        since_first = sorted([("deleted", 2), ("upserted", 1, 10), *since_second])
+        with app:
+            for sink, expected in {"later": since_second, "changes": since_first, "loaded": since_first}.items():
+                receiver = Receiver()
+                app.sql(f"ALTER SINK {sink} SET (url = '{receiver.url}', secret = '{SECRET}')", f"ALTER SINK {sink} RESUME", f"WAIT FOR SINK {sink}")
+                assert receiver.take() == expected, sink
+            wait_until("the removal of the inherited changes", lambda app=app: not list(app.data.rglob("handovers/*")))
 
 
 def continue_each_release(days_later):
