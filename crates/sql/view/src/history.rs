@@ -329,6 +329,10 @@ impl Window {
     }
 
     pub fn push(&mut self, change: Arc<Change>) {
+        assert!(
+            self.changes.back().is_none_or(|last| last.lsn <= change.after),
+            "the steps of a history do not overlap"
+        );
         let bytes = bytes_of(&change);
         self.bytes += bytes;
         self.dirty_bytes += bytes;

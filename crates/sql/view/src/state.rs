@@ -61,7 +61,19 @@ pub(crate) struct State {
     pub table: Option<StoredTable>,
 }
 
+/// The store of a state that is stored completely, and those of its rows that are in memory. The next run of the
+/// relation continues with them, so a change of its columns or options does not open the store again.
+pub(crate) struct OpenStore {
+    pub tables: Tables,
+    pub rows: ResultRows,
+}
+
 impl State {
+    pub fn into_open_store(self) -> OpenStore {
+        assert_eq!(self.result.dirty_bytes(), 0, "the next run continues from the checkpoint");
+        OpenStore { tables: self.tables, rows: self.result }
+    }
+
     /// A copy for queries, which later steps do not change. It lacks what only views and sinks read.
     pub fn frozen(&self) -> Result<Self, RunError> {
         let tables = self.tables.snapshot();

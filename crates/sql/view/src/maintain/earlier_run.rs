@@ -27,8 +27,9 @@ use crate::types::columns::{batch_of, converted};
 const CONVERTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Gives the run `next`, which continues with the same state, the subscriptions, the readable result and the errors. Call
-/// it before `old_run` is closed.
+/// it before `old_run` is closed, which then passes its open store on.
 pub(crate) fn pass_to_next_run(old_run: &StoredRelation, next: &Arc<StoredRelation>) {
+    old_run.registration.set_next_run(next);
     old_run.holders.pass_subscribers_to(next);
     pass_result_to(old_run, next);
     next.status.inherit_errors(&old_run.status);

@@ -5,7 +5,7 @@
 //! when it is complete.
 //!
 //! All entries of one index begin with its number, which is called its *prefix*. `IndexKey::signature` identifies an
-//! index by its columns and expressions. `shared.published` has the rows and the indexes of the relation.
+//! index by its columns and expressions.
 
 use std::sync::Arc;
 

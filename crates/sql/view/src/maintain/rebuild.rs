@@ -10,7 +10,7 @@
 //! says that it is still running.
 //!
 //! The methods belong to `RunContext`, which exists even while the state is closed. Its `dir` is the directory of the
-//! state, and `origin` names the input topics. Setting `shared.published` to `None` withdraws the rows from readers.
+//! state, and `origin` names the input topics.
 
 use std::pin::pin;
 use std::time::Instant;

@@ -72,6 +72,7 @@ impl Runner {
         self.context.shared.states.withdraw();
         self.context.shared.states.clear_frozen();
         self.context.shared.registration.set_earlier_result(None);
+        self.context.shared.registration.take_open_store();
 
         // The *hold* makes the inputs keep the changes that this view has not stored. A stalled view keeps it, because
         // it continues after a restart. A temporary view, which belongs to a subscription, never does.
@@ -240,11 +241,13 @@ impl Runner {
 
     /// Opens the relation, and gives it turns until it fails or is asked to stop.
     async fn follow(&self) -> Result<(), RunError> {
+        // After an error, the store must be closed.
+        let open_store = self.context.shared.registration.take_open_store();
         self.wait_for_topic().await?;
         if let Some(topic) = &self.context.definition.topic {
             create_changelog_topic(&self.context.shared, topic).await;
         }
-        let mut live = Live::open(&self.context)?;
+        let mut live = Live::open(&self.context, open_store)?;
         self.end_reopening();
         self.context.shared.registration.set_earlier_result(None);
         let interest = &self.context.shared.interest;
@@ -258,7 +261,7 @@ impl Runner {
             let requested = *stop.borrow_and_update();
             match requested {
                 Stop::Not => {}
-                Stop::Close => return live.checkpoint(),
+                Stop::Close => return live.close(),
                 Stop::Abandon | Stop::Drop => return Err(RunError::Stopped),
             }
 

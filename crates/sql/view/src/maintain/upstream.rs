@@ -20,11 +20,10 @@
 //! 3. The view has consumed nothing yet. The input is a snapshot.
 //! 4. Otherwise the step fails with `RunError::Reload`, and the view is built again from the stored rows.
 //!
-//! An upstream is read through its `StoredRelation`. Its lock `published` has the `State` state, or `None` while the
-//! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
-//! `Piece` is one change, or a part of a large one. A `Span` names the relation that is the input of a step, and a
-//! `Feed` is that input. A `Projection` finds the columns that the plan reads in the upstream. An upstream *holds* its
-//! changes until this view has stored their effect in a checkpoint.
+//! An upstream is read through its `StoredRelation`. Its `State` has the latest rows (`result`), their `lsn`, and a
+//! `window` of recent changes. A `Piece` is one change, or a part of a large one. A `Span` names the relation that is
+//! the input of a step, and a `Feed` is that input. A `Projection` finds the columns that the plan reads in the
+//! upstream. An upstream *holds* its changes until this view has stored their effect in a checkpoint.
 
 mod consumed;
 mod feed;

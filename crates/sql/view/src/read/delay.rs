@@ -7,9 +7,9 @@
 //! The LSNs of the relations do not show this, because an idle one stays at an old LSN. So the measure is the age of the
 //! first write that a relation lacks.
 //!
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `StoredRelation` (`relation.rs`), which
-//! the thread that maintains the relation shares with all readers. Its *upstreams* are the tables and views that it
-//! reads. A *cut* has the end of each partition at one LSN, and the time of that entry. `cuts_after(lsn, topics, 1)`
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view. It wraps the `StoredRelation` (`relation.rs`),
+//! which the thread that maintains the relation shares with all readers. Its *upstreams* are the tables and views that
+//! it reads. A *cut* has the end of each partition at one LSN, and the time of that entry. `cuts_after(lsn, topics, 1)`
 //! returns the first cut after `lsn` at which one of the topics can have changed, or `None` if the log no longer knows
 //! it.
 

@@ -10,8 +10,8 @@
 //! (`needed`), for example because of a division by zero.
 //!
 //! The other methods report the state, size and lag of the relation for monitoring and for planning. All read the
-//! `StoredRelation`, in which the job publishes its rows (the lock `published`) and its `status`. Methods for further
-//! subjects are in their own files, such as `subscription.rs` and `read/index_range.rs`.
+//! `StoredRelation`, in which the job publishes its `State` and its `status`. Methods for further subjects are in their
+//! own files, such as `subscription.rs` and `read/index_range.rs`.
 
 use std::ops::Deref;
 use std::sync::Arc;

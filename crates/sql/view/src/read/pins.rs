@@ -2,7 +2,7 @@
 //!
 //! A read undoes the changes after its LSN, but a relation retains only its recent ones. While a *pin* exists, the
 //! relation also keeps the changes after the pinned LSN, and its frozen states from before a large step. A pin is
-//! limited (`history.rs`, `relation/frozen.rs`), and an erasure ignores it.
+//! limited (`history.rs`, `relation/states.rs`), and an erasure ignores it.
 
 use std::sync::Arc;
 

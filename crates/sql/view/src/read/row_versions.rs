@@ -6,12 +6,11 @@
 //! added has no known start. For example, if LSN 100 changes `(7, 'new')` to `(7, 'paid')`, the first version ends at
 //! LSN 100, and the second begins there and has no end.
 //!
-//! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `StoredRelation`, which
-//! the table's job shares with its readers. Its lock `published` has the `State` state, or `None` while the
-//! relation is not open. That state has the latest rows (`result`), their `lsn`, and a `window` of recent changes. A
-//! `Piece` is one of those changes, whose rows can be on disk. `rows.needed` makes the read fail if a value that the
-//! query needs has not fitted its column in any of the versions. `has_same_rows` is false if the caller's transaction
-//! has altered the table.
+//! `TableHandle` (`handle.rs`) is a query's handle to a table with a key. Its `rows.shared` is the `StoredRelation`,
+//! which the table's job shares with its readers. Its `State` has the latest rows (`result`), their `lsn`, and a
+//! `window` of recent changes. A `Piece` is one of those changes, whose rows can be on disk. `rows.needed` makes the
+//! read fail if a value that the query needs has not fitted its column in any of the versions. `has_same_rows` is false
+//! if the caller's transaction has altered the table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,10 +5,10 @@
 //! (`docs/formats/pages.md`). It is read from a snapshot, so the relation continues meanwhile.
 //!
 //! A *checkpoint* is the last consistent state that a relation has written to its key-value store (`Tables`). Each
-//! entry of a dump has a *section*, which begins with the name of the relation's directory. `StoredRelation` (`relation.rs`)
-//! is what the job of one table or view shares with its readers. Its `published` has the open store, or `None` if the
-//! relation is not running. In its status, `stored_offsets` has the first offset of each partition that the checkpoint
-//! lacks. A directory with the extension `REPLACED` exists while one store is being exchanged for another.
+//! entry of a dump has a *section*, which begins with the name of the relation's directory. `StoredRelation`
+//! (`relation.rs`) is what the job of one table or view shares with its readers. Its `State` has the open store. In its
+//! status, `stored_offsets` has the first offset of each partition that the checkpoint lacks. A directory with the
+//! extension `REPLACED` exists while one store is being exchanged for another.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

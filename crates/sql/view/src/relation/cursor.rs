@@ -84,6 +84,12 @@ impl Cursor {
         mut lsn: Lsn,
     ) -> Result<Changes<impl Iterator<Item = Piece> + use<'p>>, Obstacle> {
         let Path { switches, whole_from } = self.path(view, published, columns, lsn)?;
+        let has_followed = |first: &Arc<Inherited>| self.history == first.summary.histories.map(|[earlier, _]| earlier);
+        assert!(
+            self.reader.sink().is_some() || switches.first().is_none_or(has_followed),
+            "inherited changes reach only the readers of the earlier state"
+        );
+
         let mut inherited = Vec::new();
         for switch in &switches {
             inherited.extend(switch.pieces_after(lsn).map_err(Obstacle::Gap)?);

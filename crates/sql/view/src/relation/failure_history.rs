@@ -14,9 +14,9 @@
 //! more.
 //!
 //! `AffectedRows` describes rows by the values of some columns, and its default describes all rows. `forget_columns`
-//! merges such descriptions by dropping columns from them, until few enough remain. This file also extends `StoredRelation`
-//! (`relation.rs`), which is what a running relation shares with its readers. Its `status.failures()` locks the
-//! `FailureHistory`.
+//! merges such descriptions by dropping columns from them, until few enough remain. This file also extends
+//! `StoredRelation` (`relation.rs`), which is what a running relation shares with its readers. Its `status.failures()`
+//! locks the `FailureHistory`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::relation::StoredRelation;
 use crate::relation::links::Links;
-use crate::state::State;
+use crate::state::{OpenStore, State};
 
 /// Enough for several requests of the largest size. Without a key, an erasure is only slower.
 const KEYS_TO_ERASE_MAX: usize = 64 * 1024;
@@ -30,6 +30,8 @@ pub(crate) struct Registration {
     presence: Mutex<Presence>,
     is_scanned: AtomicBool,
     earlier_run: Mutex<Option<Weak<StoredRelation>>>,
+    next_run: Mutex<Weak<StoredRelation>>,
+    open_store: Mutex<Option<OpenStore>>,
     earlier_result: Mutex<Option<Box<State>>>,
     has_erased_rows: AtomicBool,
     /// The last erasure that `has_erased_rows` takes into account.
@@ -85,6 +87,22 @@ impl Registration {
 
     pub fn take_earlier_run(&self) -> Option<Weak<StoredRelation>> {
         self.earlier_run.lock().take()
+    }
+
+    /// Names the run that continues with the same state when this one has closed.
+    pub fn set_next_run(&self, run: &Arc<StoredRelation>) {
+        *self.next_run.lock() = Arc::downgrade(run);
+    }
+
+    /// Gives `store` to the next run. Without one, the store closes.
+    pub fn pass_store(&self, store: OpenStore) {
+        if let Some(next) = self.next_run.lock().upgrade() {
+            *next.registration.open_store.lock() = Some(store);
+        }
+    }
+
+    pub fn take_open_store(&self) -> Option<OpenStore> {
+        self.open_store.lock().take()
     }
 
     /// Keeps a read-only snapshot of that run until this one knows whether it can use the stored state.

@@ -84,9 +84,9 @@ impl States {
         *self.current.write() = Some(state);
     }
 
-    /// Makes the relation unreadable, and lets its store close.
-    pub fn withdraw(&self) {
-        *self.current.write() = None;
+    /// Makes the relation unreadable. Its store closes when the result is dropped.
+    pub fn withdraw(&self) -> Option<State> {
+        self.current.write().take()
     }
 
     /// Adds the result of [`State::frozen`] for a step that ends at `goal`.

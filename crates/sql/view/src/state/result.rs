@@ -94,6 +94,11 @@ impl ResultRows {
         Ok(result)
     }
 
+    /// The same rows for a later run, whose store has no values of dropped columns.
+    pub fn continued(self) -> Self {
+        Self { dropping_format: None, ..self }
+    }
+
     /// A copy for reads, which later changes and commits do not affect.
     pub fn frozen(&self) -> Self {
         let copy = |(storage_key, rows): (&[u8], &Rows)| {

@@ -1,8 +1,8 @@
-//! Lets queries look up the rows of a table while a change of its columns makes it close and open again. This is done
-//! for *captured* tables, which a source copies from another database.
+//! Lets queries look up the rows of a table while its columns change. This is done for *captured* tables, which a
+//! source copies from another database.
 //!
-//! After `ALTER TABLE orders ADD coupon text`, the job that maintains the table (its *run*) stores its state and ends,
-//! and a new run opens with the new definition. That writes no row, but it waits for the disk several times, and
+//! After `ALTER TABLE orders ADD coupon text`, the job that maintains the table (its *run*) takes a checkpoint, and a
+//! new run continues with its open store and the new definition. That writes no row, but it waits for the disk, and
 //! lookups would wait too.
 //!
 //! The bytes of the rows stay the same. So `pass_rows_to` takes a read-only (*frozen*) copy of the rows and indexes

@@ -40,6 +40,7 @@ use super::input::NewRecords;
 use super::state::Unstored;
 use crate::maintain::upstream::Feed;
 use crate::relation::Stop;
+use crate::relation::links::Role;
 use crate::resources::wake_ups::TICK;
 use crate::state::step::{Goal, StepBuffer, WithheldRow};
 use crate::types::phase::Phase;
@@ -449,6 +450,10 @@ impl Live<'_> {
 
         let after = self.input.position().lsn;
         let lsn = goal.cut.lsn;
+        assert!(
+            !matches!(shared.links().role, Role::Replaced { at, .. } if at <= lsn),
+            "a view learns of its replacement before it reaches that LSN"
+        );
         self.output.note_failures(lsn)?;
         self.inherit_failures(after, lsn);
         self.input.reach(lsn, goal.cut.time);

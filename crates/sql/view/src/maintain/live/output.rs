@@ -1,9 +1,8 @@
 //! Applies the changes that the operators of a table or view have computed to everything that readers see: the rows,
 //! their indexes, the `window` of recent changes, and the list of rows for which the query fails.
 //!
-//! These parts must always agree with each other, so they are in one value, `State`, behind the lock
-//! `StoredRelation::published`. `LiveOutput` changes it in *steps*, each of which takes the relation to a later LSN (its
-//! `goal`).
+//! These parts must always agree with each other, so they are in one value, `State`, behind one lock. `LiveOutput`
+//! changes it in *steps*, each of which takes the relation to a later LSN (its `goal`).
 //!
 //! For example, a write at LSN 105 raises a total from 10 to 12. Under one write lock, `publish_step` replaces that
 //! row, updates the indexes, appends the change to the window, and sets the LSN to 105. A step with a million changes
@@ -64,13 +63,13 @@ pub(super) struct LiveOutput<'a> {
 }
 
 impl<'a> LiveOutput<'a> {
-    /// Publishes the rows of a checkpoint at `lsn`.
+    /// Publishes the rows of a checkpoint at `lsn`. `rows` has those that the earlier run had in memory.
     pub fn open(
         context: &'a RunContext,
         (tables, meta): (&Tables, &KvTable),
         dataflow: &Dataflow,
         (lsn, progress): (Lsn, CheckpointSummary),
-        table: Option<StoredTable>,
+        (table, rows): (Option<StoredTable>, Option<ResultRows>),
     ) -> Result<Self, RunError> {
         let codec =
             context.compiled.codec(&context.compiled.schema(dataflow), dataflow.key()).map_err(cannot_encode)?;
@@ -79,8 +78,11 @@ impl<'a> LiveOutput<'a> {
 
         let result = tables.table(RESULT).map_err(state_failed)?;
         let bytes_max = context.memory.claim(progress.result_bytes as usize);
-        let result =
-            ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max).map_err(lost)?;
+        let result = match rows.filter(|_| !has_dropped_values) {
+            Some(rows) => rows.continued(),
+            None => ResultRows::open(result, &codec, progress.rows as i64, progress.result_bytes, bytes_max)
+                .map_err(lost)?,
+        };
         let is_exact = progress.phase.is_exact();
         let (mut window, held) =
             Window::open(context.definition.retain, context.options.held_bytes_max, tables, &codec, (lsn, is_exact))?;
@@ -257,7 +259,9 @@ impl<'a> LiveOutput<'a> {
     }
 
     pub fn reveal(&self) {
-        self.write().is_exact = true;
+        let mut published = self.write();
+        assert_eq!(published.result.dirty_bytes(), 0, "a step that cannot be repeated is stored before it is read");
+        published.is_exact = true;
     }
 
     /// Applies a part of a step that began after the LSN `after`. The rows are unreadable until the step completes.

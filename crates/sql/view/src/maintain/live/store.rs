@@ -26,6 +26,7 @@ use super::output::LiveOutput;
 use super::state::{LiveState, Unstored};
 use crate::maintain::run_context::RunContext;
 use crate::resources::disk_budget::DiskBudget;
+use crate::state::OpenStore;
 use crate::state::contained_events::ContainedEvents;
 use crate::state::table::StoredTable;
 use crate::store::checkpoint::{
@@ -55,10 +56,14 @@ impl MemoryPart {
 }
 
 impl<'a> Live<'a> {
-    /// Opens the stored state, or starts empty.
-    pub fn open(context: &'a RunContext) -> Result<Self, RunError> {
+    /// Continues from the last checkpoint, or starts empty. `open_store` is that of the earlier run.
+    pub fn open(context: &'a RunContext, open_store: Option<OpenStore>) -> Result<Self, RunError> {
         let _measured = context.measure(Work::Other);
-        let tables = open_tables(&context.dir, &context.options)?;
+        let is_from_disk = open_store.is_none();
+        let (tables, rows) = match open_store {
+            Some(OpenStore { tables, rows }) => (tables, Some(rows)),
+            None => (open_tables(&context.dir, &context.options)?, None),
+        };
         let meta = tables.table(META).map_err(state_failed)?;
         check_definition(&meta, context.compiled.definition_hash)?;
         let found = read_meta(&meta, &context.options)?;
@@ -88,8 +93,8 @@ impl<'a> Live<'a> {
 
         let records = table.as_ref().map(|table| Arc::clone(&table.records));
         let state = LiveState::open(context, tables.clone(), records, progress.has_stepped)?;
-        let output = LiveOutput::open(context, (&tables, &meta), state.dataflow(), (lsn, progress), table)?;
-        if !is_new {
+        let output = LiveOutput::open(context, (&tables, &meta), state.dataflow(), (lsn, progress), (table, rows))?;
+        if !is_new && is_from_disk {
             tracing::info!(view = %context.shared.name(), %lsn, "view resumes from its checkpoint");
         }
 
@@ -122,6 +127,17 @@ impl<'a> Live<'a> {
             pace: Default::default(),
             ticked: Instant::now(),
         })
+    }
+
+    /// Takes the last checkpoint of this run, and passes the store to the next one.
+    pub fn close(mut self) -> Result<(), RunError> {
+        self.checkpoint()?;
+        let relation = &self.context.shared;
+        drop(self);
+        if let Some(state) = relation.states.withdraw() {
+            relation.registration.pass_store(state.into_open_store());
+        }
+        Ok(())
     }
 
     /// Makes everything up to the position durable.

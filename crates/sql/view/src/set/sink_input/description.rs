@@ -7,8 +7,7 @@
 //!
 //! A `CatalogItem` is one parsed definition. `item.captured()` is set if a source copies the table. After a migration
 //! adds a column, that source must first copy its values, and `values_from` is the LSN at which it has finished.
-//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view, and `published` has the state that the relation
-//! has published.
+//! `ViewHandle` (`handle.rs`) is a reader's handle to a table or view.
 
 use std::sync::Arc;
 

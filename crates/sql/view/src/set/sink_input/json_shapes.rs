@@ -5,9 +5,8 @@
 //! schema. The value can be built in another materialized view, so this follows the queries of all views that the sink
 //! reads.
 //!
-//! `Views` (`views.rs`) is the handle to all tables with a key and materialized views of this member, and `shard()` is
-//! its client of the log. A `SinkPlan` has the columns that the sink writes. `DefinedNames::inspecting` resolves the
-//! names of a query without running it, and its `results()` are the materialized views that the query has used.
+//! A `SinkPlan` has the columns that the sink writes. `DefinedNames::inspecting` resolves the names of a query without
+//! running it, and its `results()` are the materialized views that the query has used.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! Starts and ends the job that keeps one table or view current. `follow.rs` calls this when the catalog changes, and
 //! `temporary.rs` when a subscription needs a view of its own.
 //!
-//! For example, after `CREATE MATERIALIZED VIEW totals`, `shared` creates the `StoredRelation` through which queries will
-//! read it. `run` then collects all that the job needs in a `RunContext`, and spawns a `Runner` in the pool of threads.
-//! After `DROP`, `end` stops that job and deletes its directory. A relation whose query cannot be planned gets no job.
-//! `stalled` still gives it a `StoredRelation`, through which queries learn the reason.
+//! For example, after `CREATE MATERIALIZED VIEW totals`, `shared` creates the `StoredRelation` through which queries
+//! will read it. `run` then collects all that the job needs in a `RunContext`, and spawns a `Runner` in the pool of
+//! threads. After `DROP`, `end` stops that job and deletes its directory. A relation whose query cannot be planned gets
+//! no job. `stalled` still gives it a `StoredRelation`, through which queries learn the reason.
 //!
 //! A new job first waits for the job that has last used its directory, so the stored state never has two writers.
 //!

@@ -16,8 +16,7 @@
 //! The *placement* says which members should keep each relation, and an `Assignment` has those of one relation. `Views`
 //! (`views.rs`) has all relations of this member. Its lock `following` keeps the definitions from being followed
 //! meanwhile, and `follow_moves` applies a new placement and removes the `released` states. A relation's
-//! `report_of(&shared)` is what this member tells the others about it, where `is_live` means readable. `shared.published`
-//! has its published rows, with a `window` of recent changes.
+//! `report_of(&shared)` is what this member tells the others about it, where `is_live` means readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
