@@ -1,5 +1,6 @@
 """Writes by SQL, by a Kafka producer and in the captured database. The table determines which is used."""
 
+import contextlib
 import json
 import random
 
@@ -27,7 +28,9 @@ def write_in_transaction(world, table, seed, ending):
 
 @operation(weight=3, table=KEYED, seed=SEEDS)
 def write_all_rows(world, table, seed):
-    world.write(table, [statements.insert(random.Random(seed), table, KEYS)])
+    is_pinned = table.writer is Writer.SQL and not world.is_before_upgrade
+    with unchanged_in_snapshot(world, table) if is_pinned else contextlib.nullcontext():
+        world.write(table, [statements.insert(random.Random(seed), table, KEYS)])
 
 
 @operation(weight=3, table=("stock", "clicks"), seed=SEEDS, codec=("gzip", "snappy", "lz4", "zstd"))
@@ -95,6 +98,19 @@ def lock_beside_rival(world, table, seed, ending):
         has_conflict = True
     if has_conflict != must_conflict:
         raise Failure("a wrong outcome of row locks", f"conflict: {has_conflict}, after {ending} of {first} beside {second}")
+
+
+@contextlib.contextmanager
+def unchanged_in_snapshot(world, table):
+    """A transaction that has read the table must get the same rows after the block, whatever the table retains."""
+    query = world.schema.for_daybook(table.query)
+    expected = world.in_model(table.query)
+    with world.node.connect() as reader, reader.transaction():
+        reader.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        expect_rows("the snapshot of a transaction", reader.execute(query).fetchall(), expected)
+        yield
+        expect_rows("the table after a write", world.in_daybook(table.query), world.in_model(table.query))
+        expect_rows("the snapshot after a write", reader.execute(query).fetchall(), expected)
 
 
 def random_changes(table, seed):
