@@ -11,7 +11,7 @@
 //!
 //! Files:
 //! - `directory.rs`, `claim.rs`: opening and committing.
-//! - `version.rs`: reading.
+//! - `version.rs`, `gaps.rs`: reading.
 //! - `buffer.rs`, `journal.rs`: recent changes, in memory and on disk.
 //! - `run.rs`, `merge.rs`: the sorted files, and when they are written again.
 //! - `copy.rs`: exporting and importing all entries.
@@ -24,6 +24,7 @@ mod buffer;
 mod claim;
 mod copy;
 mod directory;
+mod gaps;
 mod journal;
 mod merge;
 mod run;
@@ -282,14 +283,13 @@ impl Tables {
         keys: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), TablesError>> + Send + use<> {
         let shared = Arc::clone(&self.shared);
-        self.version().range(keys).filter_map(move |change| match change {
-            Ok(change) if change.is_tombstone() => None,
+        self.version().entries(keys).map(move |change| match change {
             Ok(change) => {
                 let mut key = Bytes::from(change.key.user_key);
                 key.advance(size_of::<u16>());
-                Some(Ok((key, change.value.into())))
+                Ok((key, change.value.into()))
             }
-            Err(error) => Some(Err(shared.read_failed(error))),
+            Err(error) => Err(shared.read_failed(error)),
         })
     }
 }

@@ -380,3 +380,62 @@ fn a_linked_copy_keeps_the_entries_of_its_time_after_the_original_is_purged() {
     assert_eq!(count(&tables), 0);
     assert_eq!(count(&open(&dir.path().join("copy"))), 110);
 }
+
+#[test]
+fn scans_skip_the_removed_ends_of_a_queue_and_find_later_keys_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = open(dir.path());
+    let ends = |tables: &Tables| {
+        let table = tables.table("t").unwrap();
+        [table.scan(&[]).next(), table.scan(&[]).next_back()].map(|entry| entry.map(|entry| entry.unwrap().0.get_u32()))
+    };
+    let changes_read = |tables: &Tables| {
+        let (version, mut count) = (tables.version(), 0);
+        version.gaps.scan(&([0, 1].into()..[0, 2].into()), |keys| {
+            count = version.range(keys).count();
+            version.range(keys)
+        });
+        count
+    };
+
+    write(&tables, 0..20_000, Some(b"job"), false);
+    write_file(&tables);
+    let full = tables.snapshot();
+    write(&tables, (0..100).chain(19_900..20_000), None, false);
+    assert_eq!(changes_read(&tables), 20_000);
+    assert_eq!(ends(&tables), [Some(100), Some(19_899)]);
+    assert_eq!(changes_read(&tables), 19_800);
+    assert_eq!(ends(&full), [Some(0), Some(19_999)]);
+
+    let shortened = tables.snapshot();
+    write(&tables, [50, 19_950], Some(b"again"), false);
+    assert_eq!(ends(&tables), [Some(50), Some(19_950)]);
+    assert_eq!(ends(&shortened), [Some(100), Some(19_899)]);
+    assert_eq!(count(&tables), 19_802);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn gaps_hide_no_key(steps in prop::collection::vec((0..300_u32, 0..150_u32, any::<bool>(), 0..300_u32, 0..300_u32), 1..25)) {
+        let dir = tempfile::tempdir().unwrap();
+        let tables = open(dir.path());
+        let mut present = std::collections::BTreeSet::from_iter(0..20_000);
+        write(&tables, present.clone(), Some(b"job"), false);
+        write_file(&tables);
+
+        for (first, count, is_removal, from, length) in steps {
+            let keys = first..first + if is_removal { count } else { count % 3 };
+            write(&tables, keys.clone(), (!is_removal).then_some(b"job"), false);
+            keys.for_each(|key| _ = if is_removal { present.remove(&key) } else { present.insert(key) });
+
+            for (from, to) in [(0, 300), (from, from + length), (0, from), (from, from + length)] {
+                let table = tables.table("t").unwrap();
+                let scan = || table.range(&from.to_be_bytes(), &to.to_be_bytes()).map(|entry| entry.unwrap().0.get_u32());
+                prop_assert!(scan().eq(present.range(from..to).copied()));
+                prop_assert!(scan().rev().eq(present.range(from..to).rev().copied()));
+            }
+        }
+    }
+}

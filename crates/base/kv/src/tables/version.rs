@@ -2,7 +2,7 @@
 //! memory, and of *runs*, which are sorted files. A lookup searches them from the newest to the oldest, and a scan
 //! merges them.
 //!
-//! A version never changes, and its files are open. A reader that has one therefore needs no lock, and can continue
+//! The content of a version never changes, and its files are open. A reader that has one can therefore continue
 //! after a merge has removed the files or the directory was closed.
 
 use std::ops::Range;
@@ -16,6 +16,7 @@ use lsm_tree::{BoxedIterator, InternalValue, Slice};
 
 use super::NO_TABLE;
 use super::buffer::Buffer;
+use super::gaps::{Gaps, PresentEntries};
 use super::run::{Run, SortedFile};
 
 pub(super) type KeyRange = Range<Slice>;
@@ -28,6 +29,7 @@ pub(super) struct Version {
     pub buffers: Vec<Arc<Buffer>>,
     /// An estimate of the content of the runs that the removals in the buffers have made needless.
     pub removed_bytes: u64,
+    pub gaps: Gaps,
 }
 
 impl Version {
@@ -43,6 +45,10 @@ impl Version {
             }
         }
         Ok(None)
+    }
+
+    pub fn entries(&self, keys: &KeyRange) -> PresentEntries {
+        self.gaps.scan(keys, |keys| self.range(keys))
     }
 
     /// The newest change of each of `keys`, including removals.
@@ -63,6 +69,7 @@ impl Version {
         for (key, _) in buffer.changes().filter(|(_, value)| value.is_none()) {
             self.removed_bytes += self.runs.iter().find_map(|run| run.entry_bytes_near(key)).unwrap_or(0);
         }
+        self.gaps.shorten(&buffer);
         self.buffers.push(buffer);
     }
 

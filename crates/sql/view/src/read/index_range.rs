@@ -36,6 +36,8 @@ use crate::types::error::SnapshotError;
 
 /// If the first rows do not pass the conditions of the query, at least this many more are tested at once.
 const TESTED_ROWS_MIN: usize = 32;
+/// A range is compared with all rows that have changed since the last checkpoint. Beyond this number, it asks for one.
+const UNSTORED_ROWS_MAX: usize = 2048;
 
 /// The values of a key or an index whose rows a lookup reads. Each array has the type of its part of the key, and no
 /// NULL.
@@ -118,6 +120,11 @@ impl Snapshot<'_> {
             return Ok(None);
         };
 
+        let is_lookup = range.equal.len() == range.key.parts.len();
+        if !is_lookup && published.result.dirty_count() > UNSTORED_ROWS_MAX {
+            self.relation.requests.ask_for_checkpoint();
+        }
+
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
         // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
@@ -125,7 +132,7 @@ impl Snapshot<'_> {
             let entries = parts.flat_map(|part| of_index(published, index, part, is_descending));
             let Some(entries) = with_rows(published, entries, range) else { return Ok(None) };
             entries
-        } else if range.equal.len() == range.key.parts.len() {
+        } else if is_lookup {
             Box::new(parts.map(|part| published.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
         } else {
             of_key(published, parts.collect(), is_descending)

@@ -127,6 +127,10 @@ impl ResultRows {
         self.total_bytes
     }
 
+    pub fn dirty_count(&self) -> usize {
+        self.dirty.len()
+    }
+
     pub fn dirty_bytes(&self) -> usize {
         self.dirty_bytes
     }
