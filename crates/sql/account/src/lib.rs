@@ -83,6 +83,11 @@ pub fn enforce(
     daybook_world::spawn_detached("sql-monitor", move || monitor::run(&limits))
 }
 
+/// The limit of [`enforce`], or else `usize::MAX`.
+pub fn process_bytes_max() -> usize {
+    LIMITS.get().map_or(usize::MAX, |limits| limits.process_bytes_max)
+}
+
 /// Whether the process uses at most half of its memory limit. Work that will need more memory to end can stop in time with this.
 pub fn has_spare_memory() -> bool {
     LIMITS.get().is_none_or(|limits| counters::process_bytes() <= limits.process_bytes_max / 2)

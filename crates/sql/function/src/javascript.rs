@@ -10,7 +10,7 @@ use datafusion::arrow::array::StringBuilder;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
-use daybook_javascript::{CallError, Limit, Script};
+use daybook_javascript::{CallError, Caller, Limit, Script};
 use daybook_text::{SqlError, sqlstate};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -19,6 +19,8 @@ use crate::work_limit::{Argument, check_growth, check_interruption};
 
 /// The results of a batch are compared with the available memory each time they have grown by this much.
 const UNCHECKED_BYTES_MAX: usize = 1 << 20;
+/// The engines that are not in use may have the memory of the process divided by this.
+const IDLE_ENGINES_SHARE: usize = 16;
 /// How much of an argument an error shows.
 const SHOWN_BYTES_MAX: usize = 100;
 
@@ -57,14 +59,14 @@ impl ScriptFunction {
         })
     }
 
-    fn call(&self, arguments: &[Option<&str>]) -> Result<Option<String>, SqlError> {
+    fn call(&self, caller: &mut Caller<'_>, arguments: &[Option<&str>]) -> Result<Option<String>, SqlError> {
         if self.is_strict && arguments.contains(&None) {
             return Ok(None);
         }
 
-        // The thread keeps the JavaScript engine after the statement has ended, so its memory must not count for the
-        // user who happens to make this call.
-        let result = daybook_account::for_all_users(|| self.script.call(arguments, || check_interruption().is_err()));
+        // The JavaScript engine is kept after the statement has ended, so its memory must not count for the user who
+        // happens to make this call.
+        let result = daybook_account::for_all_users(|| caller.call(arguments, || check_interruption().is_err()));
         result.map_err(|error| match error {
             CallError::Exception(message) => {
                 let message = format!("function \"{}\" failed: {message}", self.sql_name);
@@ -99,13 +101,14 @@ impl ScalarUDFImpl for ScriptFunction {
         check_interruption().map_err(external)?;
         let columns = (0..args.args.len()).map(|at| Argument::texts(&args, at)).collect::<Result<Vec<_>>>()?;
 
+        let mut caller = self.script.caller(daybook_account::process_bytes_max() / IDLE_ENGINES_SHARE);
         let mut results = StringBuilder::new();
         let mut arguments = Vec::with_capacity(columns.len());
         let mut checked_bytes = 0;
         for row in 0..args.number_rows {
             arguments.clear();
             arguments.extend(columns.iter().map(|column| column.text(row)));
-            results.append_option(self.call(&arguments).map_err(external)?);
+            results.append_option(self.call(&mut caller, &arguments).map_err(external)?);
 
             let bytes = results.values_slice().len();
             if bytes > checked_bytes + UNCHECKED_BYTES_MAX {

@@ -42,6 +42,11 @@ pub(crate) struct Engine {
     body: String,
 }
 
+// SAFETY: All clones of its reference counts are inside the engine and its runtime, so they move together. QuickJS has no
+// state of its own in a thread, except the top of the stack, which each call sets again.
+#[expect(unsafe_code, reason = "rquickjs allows this only with a lock for each use of a runtime")]
+unsafe impl Send for Engine {}
+
 impl Engine {
     pub fn start(definition: &ScriptDefinition) -> Result<Self, CallError> {
         let meter = Rc::new(Meter::default());
@@ -71,6 +76,10 @@ impl Engine {
         // A promise can hide an overflow of the stack, so nothing that has happened after its creation may count.
         let asynchronous = || Err(CallError::Exception("asynchronous code is not supported".to_owned()));
         unless_limited(&self.meter, if self.meter.has_promise.get() { asynchronous() } else { outcome })
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.meter.heap_bytes.get()
     }
 
     /// Whether the next call would find the engine as the first one did.

@@ -8,7 +8,8 @@
 //! Where to look:
 //!
 //! - `script`: the definition of a function, and its calls.
-//! - `engine`: one instance of QuickJS for one function on one thread.
+//! - `engine`: one instance of QuickJS for one function.
+//! - `idle_engines`: the engines that are kept for later calls.
 //! - `limits`: the limits of work, memory and stack, and how they are noticed even if the code catches their errors.
 //! - `math`: the functions of `Math`, and the operator `**`.
 //! - `collation`: the order of `localeCompare`.
@@ -17,6 +18,7 @@
 
 mod collation;
 mod engine;
+mod idle_engines;
 mod limits;
 mod math;
 mod script;
@@ -24,4 +26,4 @@ mod script;
 mod tests;
 
 pub use limits::Limit;
-pub use script::{CallError, Output, Script, ScriptDefinition, ValueKind};
+pub use script::{CallError, Caller, Output, Script, ScriptDefinition, ValueKind};

@@ -1,27 +1,30 @@
 //! The definition of a SQL function of `LANGUAGE javascript`, and its calls. Arguments and results are passed as texts.
 //!
-//! An *engine* is an instance of QuickJS with one compiled function. It takes milliseconds to start and cannot move to
-//! another thread. So each thread keeps those that it has used last.
+//! An *engine* is an instance of QuickJS with one compiled function. A [`Caller`] has one for a series of calls.
 
-use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use thiserror::Error;
 
 use crate::Limit;
 use crate::engine::Engine;
-
-/// The engines that one thread keeps.
-const ENGINES_MAX: usize = 16;
-
-thread_local! {
-    /// The last one was used last.
-    static ENGINES: RefCell<Vec<(Script, Engine)>> = const { RefCell::new(Vec::new()) };
-}
+use crate::idle_engines::IdleEngines;
 
 /// A function that can be called from any thread.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Script(Arc<ScriptDefinition>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Script {
+    /// The code can be long, so it is hashed only once.
+    hash: u64,
+    definition: Arc<ScriptDefinition>,
+}
+
+/// Calls one function. When it is dropped, it leaves its engine to later callers.
+pub struct Caller<'s> {
+    script: &'s Script,
+    engine: Option<Engine>,
+    idle_bytes_max: usize,
+}
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct ScriptDefinition {
@@ -83,43 +86,54 @@ pub enum CallError {
 
 impl Script {
     pub fn new(definition: ScriptDefinition) -> Self {
-        Self(Arc::new(definition))
+        let mut hasher = DefaultHasher::new();
+        definition.hash(&mut hasher);
+        Self { hash: hasher.finish(), definition: Arc::new(definition) }
     }
 
     pub fn definition(&self) -> &ScriptDefinition {
-        &self.0
+        &self.definition
     }
 
     /// Compiles the code without calling it.
     pub fn check(&self) -> Result<(), CallError> {
-        Engine::start(&self.0).map(drop)
+        Engine::start(&self.definition).map(drop)
     }
 
+    /// `idle_bytes_max` limits the memory of all engines of the process that are not in use.
+    pub fn caller(&self, idle_bytes_max: usize) -> Caller<'_> {
+        Caller { script: self, engine: IdleEngines::of_process().take(self), idle_bytes_max }
+    }
+}
+
+impl Hash for Script {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.hash.hash(state);
+    }
+}
+
+impl Caller<'_> {
     /// Calls the function with one text for each parameter. `None` is NULL. A long call asks `is_canceled` repeatedly, and
     /// ends with [`Limit::Canceled`] if that returns true. The thread needs more than 1 MiB of free stack.
-    pub fn call(&self, arguments: &[Option<&str>], is_canceled: fn() -> bool) -> Result<Option<String>, CallError> {
-        ENGINES.with_borrow_mut(|engines| {
-            let engine = self.engine_in(engines)?;
-            let result = engine.call(arguments, is_canceled);
-            if !engine.is_reusable() {
-                engines.pop();
-            }
-            result
-        })
+    pub fn call(&mut self, arguments: &[Option<&str>], is_canceled: fn() -> bool) -> Result<Option<String>, CallError> {
+        let engine = self.engine.take().map_or_else(|| Engine::start(&self.script.definition), Ok)?;
+        let result = engine.call(arguments, is_canceled);
+        self.engine = engine.is_reusable().then_some(engine);
+        result
     }
+}
 
-    /// Finds or starts the engine of this function, and makes it the last one.
-    fn engine_in<'e>(&self, engines: &'e mut Vec<(Self, Engine)>) -> Result<&'e Engine, CallError> {
-        if !engines.last().is_some_and(|(script, _)| Arc::ptr_eq(&script.0, &self.0)) {
-            let engine = match engines.iter().rposition(|(script, _)| script == self) {
-                Some(at) => engines.remove(at).1,
-                None => Engine::start(&self.0)?,
-            };
-            if engines.len() == ENGINES_MAX {
-                engines.remove(0);
-            }
-            engines.push((self.clone(), engine));
-        }
-        Ok(&engines[engines.len() - 1].1)
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        let Some(engine) = self.engine.take() else { return };
+        let evicted = IdleEngines::of_process().put(self.script, engine, self.idle_bytes_max);
+        // They are freed after the lock is released.
+        drop(evicted);
+    }
+}
+
+impl std::fmt::Debug for Caller<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Caller").field("script", self.script).finish_non_exhaustive()
     }
 }

@@ -14,7 +14,7 @@ fn script(parameters: &[ValueKind], output: Output, body: &str) -> Script {
 }
 
 fn run(body: &str) -> Result<Option<String>, CallError> {
-    script(&[], Output::Value(Text), body).call(&[], || false)
+    script(&[], Output::Value(Text), body).caller(usize::MAX).call(&[], || false)
 }
 
 fn text(body: &str) -> String {
@@ -84,7 +84,7 @@ fn values_are_exact_in_both_directions() {
     ];
     for (kind, given, seen, returned) in cases {
         let call = |output, body, value| {
-            script(std::slice::from_ref(&kind), Output::Value(output), body).call(&[value], || false)
+            script(std::slice::from_ref(&kind), Output::Value(output), body).caller(usize::MAX).call(&[value], || false)
         };
         assert_eq!(call(Text, "return JSON.stringify(x)", Some(given)), Ok(Some(seen.to_owned())));
         assert_eq!(call(kind.clone(), "return $1", Some(given)), Ok(Some(returned.to_owned())));
@@ -97,7 +97,8 @@ fn a_result_that_does_not_fit_its_type_is_an_exception() {
     for (kind, value) in
         [(BigInt, "9007199254740992"), (Integer, "0.5"), (TimestampTz, "'now'"), (Text, "{}"), (Boolean, "1")]
     {
-        let result = script(&[], Output::Value(kind), &format!("return {value}")).call(&[], || false);
+        let result =
+            script(&[], Output::Value(kind), &format!("return {value}")).caller(usize::MAX).call(&[], || false);
         assert!(
             matches!(&result, Err(CallError::Exception(message)) if message.contains("is not a value")),
             "{result:?}"
@@ -110,9 +111,9 @@ fn rows_are_returned_or_added() {
     let table = Output::Table(vec![("n".to_owned(), Integer), ("data".to_owned(), Json)]);
     let body = "const row = {n: 1, data: [x]}; plv8.return_next(row); row.n = null; if (x) return [row]; throw 1";
     let rows = script(&[Integer], table, body);
-    assert!(rows.call(&[Some("0")], || false).is_err());
-    assert_eq!(rows.call(&[Some("5")], || false).unwrap().unwrap(), r#"[["1","[5]"],[null,"[5]"]]"#);
-    assert_eq!(script(&[], Output::Set(Text), "").call(&[], || false).unwrap().unwrap(), "[]");
+    assert!(rows.caller(usize::MAX).call(&[Some("0")], || false).is_err());
+    assert_eq!(rows.caller(usize::MAX).call(&[Some("5")], || false).unwrap().unwrap(), r#"[["1","[5]"],[null,"[5]"]]"#);
+    assert_eq!(script(&[], Output::Set(Text), "").caller(usize::MAX).call(&[], || false).unwrap().unwrap(), "[]");
 }
 
 #[test]
@@ -241,7 +242,7 @@ fn a_method_that_visits_the_indexes_of_a_huge_object_can_be_stopped() {
         "[].reverse.call(changing)",
     ] {
         let endless = script(&[], Output::Value(Text), &format!("{huge} {call}"));
-        assert_eq!(endless.call(&[], || true), Err(CallError::Limit(Limit::Canceled)), "{call}");
+        assert_eq!(endless.caller(usize::MAX).call(&[], || true), Err(CallError::Limit(Limit::Canceled)), "{call}");
     }
 }
 
@@ -260,12 +261,29 @@ fn the_methods_whose_steps_are_counted_keep_their_results() {
 #[test]
 fn a_function_works_again_after_a_limit() {
     let depth = script(&[Integer], Output::Value(Integer), "const f = n => n && 1 + f(n - 1); return f(x)");
-    assert_eq!(depth.call(&[Some("1000000")], || false), Err(CallError::Limit(Limit::Stack)));
-    assert_eq!(depth.call(&[Some("500")], || false), Ok(Some("500".to_owned())));
+    assert_eq!(depth.caller(usize::MAX).call(&[Some("1000000")], || false), Err(CallError::Limit(Limit::Stack)));
+    assert_eq!(depth.caller(usize::MAX).call(&[Some("500")], || false), Ok(Some("500".to_owned())));
 }
 
 #[test]
 fn a_call_can_be_canceled() {
     let endless = script(&[], Output::Value(Text), "for (;;);");
-    assert_eq!(endless.call(&[], || true), Err(CallError::Limit(Limit::Canceled)));
+    assert_eq!(endless.caller(usize::MAX).call(&[], || true), Err(CallError::Limit(Limit::Canceled)));
+}
+
+#[test]
+fn idle_engines_serve_other_threads_and_the_oldest_ones_are_evicted() {
+    let scripts = [1, 2, 3].map(|number| script(&[], Output::Value(Text), &format!("return 'n{number}'")));
+    let engines = scripts.each_ref().map(|script| crate::engine::Engine::start(script.definition()).unwrap());
+    let bytes_max = engines[0].heap_bytes() * 5 / 2;
+
+    let mut idle = crate::idle_engines::IdleEngines::default();
+    let evicted = scripts.iter().zip(engines).map(|(script, engine)| idle.put(script, engine, bytes_max).len());
+    assert_eq!(Vec::from_iter(evicted), [0, 0, 1]);
+    assert!(idle.take(&scripts[0]).is_none());
+
+    let engine = idle.take(&scripts[1]).unwrap();
+    assert!(idle.take(&scripts[1]).is_none());
+    let result = std::thread::spawn(move || engine.call(&[], || false)).join().unwrap();
+    assert_eq!(result, Ok(Some("n2".to_owned())));
 }
