@@ -190,13 +190,12 @@ impl WritableTable {
     /// The columns of the table, from a result of a query that begins with them. In such a result, the type of a
     /// `timestamptz` has the zone of the session.
     pub fn stored_columns(&self, result: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
-        let columns = result.columns().iter().zip(&self.definition.columns);
-        let stored = columns.map(|(values, column)| match values.logical_null_count() == values.len() {
-            // A NULL in the select list can have any type.
-            true => Ok(datafusion::arrow::array::new_null_array(&column.data_type, values.len())),
-            false => cast(values, &column.data_type).map_err(internal),
-        });
-        stored.collect()
+        (0..self.definition.columns.len()).map(|at| self.stored_column(at, result.column(at))).collect()
+    }
+
+    /// Like [`Self::stored_columns`], for the `values` of the column `at`.
+    pub fn stored_column(&self, at: usize, values: &ArrayRef) -> Result<ArrayRef, SqlError> {
+        cast(values, &self.definition.columns[at].data_type).map_err(internal)
     }
 
     /// The new records for `rows`. The table must pass [`Self::check_insertable`].

@@ -1,7 +1,7 @@
 //! Plans an `INSERT`, `UPDATE` or `DELETE`: resolves its columns, and turns its expressions into ordinary queries, so
 //! that writes need no evaluator of their own. `describe.rs` calls `WritePlan::new`, and `rows.rs` executes the result.
 //!
-//! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes about `SELECT t.*, a + 1 FROM t WHERE c`. This query is the
+//! `UPDATE t SET a = a + 1, b = 'x' WHERE c` becomes about `SELECT id, a + 1 FROM t WHERE c`. This query is the
 //! *source* of the write, which supplies its rows. An *operand* says where one assigned value comes from: for `a` it is
 //! the last column of the query, and for `b` the constant `'x'`. Constants and parameters are converted directly, so
 //! most inserts plan no query.
@@ -12,6 +12,7 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
@@ -20,8 +21,8 @@ use daybook_statement::write::{
     ConflictAction, Form, InsertSource, MergeInput, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
 use daybook_statement::{Kind, QueryStatement, ShapedQuery};
-use daybook_table::write::WritableTable;
-use daybook_table::{Column, Generation};
+use daybook_table::write::{Encoded, WritableTable};
+use daybook_table::{Column, ColumnOrigin, Generation};
 use daybook_text::{PUBLIC, Scope as NameScope, sqlstate};
 use daybook_value::NUMERIC;
 
@@ -73,13 +74,15 @@ pub(crate) enum Source {
     Changes(Changes),
 }
 
-/// The query has the columns of the old row, and then the computed operands. Without assignments, rows are deleted. In a
-/// table with a key, it has NULL for the old values that the statement does not need.
+/// The query has columns of the old row, and then the computed operands. Without assignments, rows are deleted.
 #[derive(Debug)]
 pub(crate) struct Changes {
     pub query: Query,
     /// The text of the same query, by which a plan that all sessions share can be found.
     pub shaped: Option<Box<ShapedQuery>>,
+    /// The columns of the table with which its result begins, ascending. An update takes the others from the records that
+    /// it changes.
+    pub old_columns: Vec<usize>,
     pub assignments: Vec<(usize, Operand)>,
     /// If the query joins a table without a key, the column that has a number for each row of that table.
     pub row_number: Option<usize>,
@@ -272,8 +275,17 @@ impl Planner<'_> {
             check_removable(self.table)?;
         }
 
-        let old = |(at, column): (usize, &Column)| item(build::column(alias, &column.name), at);
-        let mut list: Vec<_> = definition.columns.iter().enumerate().map(old).collect();
+        let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
+        // A Kafka producer can write a value that does not fit its column, and reading that value is an error. A
+        // statement must still be able to replace or delete it. And planning takes time for each pair of columns.
+        let is_needed = |at: &usize| match &definition.columns[*at].origin {
+            _ if !definition.replaces_by_key() || self.table.key.contains(at) => true,
+            _ if columns.is_empty() => self.write.returning.is_some(),
+            origin => !matches!(origin, ColumnOrigin::Value(_)) && !columns.contains(at),
+        };
+        let old_columns = Vec::from_iter((0..definition.columns.len()).filter(is_needed));
+        let old = |(position, at): (usize, &usize)| item(build::column(alias, &definition.columns[*at].name), position);
+        let mut list = Vec::from_iter(old_columns.iter().enumerate().map(old));
         // A table without a key identifies a row by all its values. So a join in `UPDATE … FROM` numbers its rows, to
         // tell two equal rows from one row with two partners.
         let row_number = (!definition.replaces_by_key() && !modification.from.is_empty()).then_some(list.len());
@@ -285,21 +297,11 @@ impl Planner<'_> {
             list.push(item(build::column(alias, ROW_NUMBER), at));
         }
 
-        let columns = self.columns(modification.assignments.iter().map(|(name, _)| name))?;
         columns.iter().try_for_each(|at| self.table.check_assignable(*at))?;
         for (at, (name, value)) in columns.iter().zip(&modification.assignments) {
             if is_always_generated(&definition.columns[*at]) && !matches!(value.form, Form::Default) {
                 let message = format!("column \"{name}\" can only be updated to DEFAULT");
                 return Err(always_generated(name, message));
-            }
-        }
-
-        // A Kafka producer can write a value that does not fit its column, and reading that value is an error. A
-        // statement must still be able to replace or delete it. So old values that are not needed become NULL.
-        let deletes_blindly = columns.is_empty() && self.write.returning.is_none();
-        for (at, old) in list.iter_mut().enumerate().filter(|_| definition.replaces_by_key()) {
-            if !self.table.key.contains(&at) && (deletes_blindly || columns.contains(&at)) {
-                *old = item(Expr::value(ast::Value::Null), at);
             }
         }
 
@@ -311,7 +313,7 @@ impl Planner<'_> {
         let query = self.select(list, from, modification.condition.clone().map(Expr::Nested));
         let shaped =
             modification.condition.as_ref().and_then(|_| ShapedQuery::of(&query.statement.query)).map(Box::new);
-        Ok(Changes { query, shaped, assignments, row_number })
+        Ok(Changes { query, shaped, old_columns, assignments, row_number })
     }
 
     fn merge_input(&self, input: &MergeInput) -> Query {
@@ -357,6 +359,19 @@ impl Planner<'_> {
             columns.push(at);
         }
         Ok(columns)
+    }
+}
+
+impl Changes {
+    /// The records that delete the rows of `result`, which the query has returned.
+    pub fn deletions(&self, table: &WritableTable, result: &RecordBatch) -> Result<Encoded, SqlError> {
+        let key = table.key.iter().filter_map(|at| self.old_values(result, *at).cloned());
+        table.keys(&Vec::from_iter(key))
+    }
+
+    /// The column `at` of the table in `result`, if the query has it.
+    pub fn old_values<'r>(&self, result: &'r RecordBatch, at: usize) -> Option<&'r ArrayRef> {
+        self.old_columns.binary_search(&at).ok().map(|position| result.column(position))
     }
 }
 

@@ -29,6 +29,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::Operation;
 use daybook_query::{SqlError, check_interruption, is_char_field, to_sql_error};
+use daybook_record::Record;
 use daybook_statement::write::{ConflictAction, Write};
 use daybook_table::write::{Encoded, KeySet, RowError, assign, assigned_text};
 use daybook_table::{Column, RecordEncoder};
@@ -78,11 +79,11 @@ pub(super) async fn query_source(session: &mut SessionState, run: &Run) -> Resul
         Source::Changes(changes) => query_changes(session, changes, &run.parameters).await,
         Source::Values(..) | Source::Copy => return Ok(None),
     };
-    let result = match result {
-        Ok(rows) if run.plan.policy_checks.is_some() && matches!(run.plan.source, Source::Changes(_)) => {
-            Box::pin(check_replaced_rows(session, run, rows)).await
+    let result = match (result, &run.plan.source) {
+        (Ok(rows), Source::Changes(changes)) if run.plan.policy_checks.is_some() => {
+            Box::pin(check_replaced_rows(session, run, changes, rows)).await
         }
-        result => result,
+        (result, _) => result,
     };
     result.map(Some).map_err(|error| without_hidden_values(&session.privileges, &run.plan, error))
 }
@@ -91,7 +92,12 @@ pub(super) async fn query_source(session: &mut SessionState, run: &Run) -> Resul
 ///
 /// The query that chooses them has already applied the policies. But it also contains the client's text, whereas this check
 /// contains none. It runs before the first write, because a policy can read the table that the statement changes.
-async fn check_replaced_rows(session: &mut SessionState, run: &Run, (schema, chosen): Rows) -> Result<Rows, SqlError> {
+async fn check_replaced_rows(
+    session: &mut SessionState,
+    run: &Run,
+    changes: &Changes,
+    (schema, chosen): Rows,
+) -> Result<Rows, SqlError> {
     let table = &run.plan.table;
     let batches: Vec<RecordBatch> = chosen.try_collect().await.map_err(to_sql_error)?;
     for batch in &batches {
@@ -99,7 +105,7 @@ async fn check_replaced_rows(session: &mut SessionState, run: &Run, (schema, cho
         let stored = if table.definition.has_removals() {
             table.typed_rows(table.stored_columns(batch)?)?
         } else {
-            find_rows(session, run, table.deletions(batch)?.keys()).await?.rows
+            find_rows(session, run, changes.deletions(table, batch)?.keys()).await?.rows
         };
         check_policies(session, run, CheckedRows::Replaced, &stored).await?;
     }
@@ -401,7 +407,7 @@ async fn change_rows(
         // A join can return one row of the table several times, but it is changed only once.
         let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
         // These tombstones delete the rows. An update uses only their encoded keys.
-        let old_keys = table.deletions(&batch)?;
+        let old_keys = changes.deletions(&table, &batch)?;
         let count = batch.num_rows();
 
         if changes.assignments.is_empty() && run.plan.returning.is_none() && table.definition.replaces_by_key() {
@@ -410,7 +416,11 @@ async fn change_rows(
             continue;
         }
 
-        let mut values = table.stored_columns(&batch)?;
+        let is_replaced = table.definition.replaces_by_key() && !changes.assignments.is_empty();
+        let (mut values, old_records) = match is_replaced {
+            true => old_rows(session, run, changes, &batch, &old_keys).await?,
+            false => (table.stored_columns(&batch)?, Vec::new()),
+        };
         let removed = table.definition.has_removals().then(|| table.typed_rows(values.clone())).transpose()?;
         for (at, operand) in &changes.assignments {
             let assigned = match operand {
@@ -445,25 +455,45 @@ async fn change_rows(
         } else if changes.assignments.is_empty() {
             push_records(session, run, &old_keys, &vec![true; count]).await?;
         } else {
-            replace_rows(session, run, changes, old_keys, &rows).await?;
+            replace_rows(session, run, changes, (old_keys, &old_records), &rows).await?;
         }
     }
     Ok(())
 }
 
-/// Changes the assigned fields in the records of `old_keys`. A row whose key changes is deleted and inserted.
+/// All columns of the rows that an update has chosen in `result`, and their records.
+async fn old_rows(
+    session: &mut SessionState,
+    run: &Run,
+    changes: &Changes,
+    result: &RecordBatch,
+    keys: &Encoded,
+) -> Result<(Vec<ArrayRef>, Vec<Record>), SqlError> {
+    let table = &run.plan.table;
+    let found = find_rows(session, run, keys.keys()).await?;
+    let is_kept = |at: usize| changes.assignments.iter().all(|(assigned, _)| *assigned != at);
+    refuse_unfit_columns(table, &found.unfit_columns, is_kept)?;
+
+    let mut values = found.rows.columns().to_vec();
+    let records = found.into_all_records()?;
+    for (at, selected) in changes.old_columns.iter().zip(result.columns()) {
+        values[*at] = table.stored_column(*at, selected)?;
+    }
+    Ok((values, records))
+}
+
+/// Changes the assigned fields in the `old` records. A row whose key changes is deleted and inserted.
 async fn replace_rows(
     session: &mut SessionState,
     run: &Run,
     changes: &Changes,
-    mut old_keys: Encoded,
+    (mut old_keys, old): (Encoded, &[Record]),
     rows: &RecordBatch,
 ) -> Result<(), RowError> {
     let table = &run.plan.table;
     check_rows(session, table, rows).await?;
-    let old = find_rows(session, run, old_keys.keys()).await?.into_all_records()?;
     let assigned = Vec::from_iter(changes.assignments.iter().map(|(at, _)| *at));
-    let mut records = table.patch(&old, rows, &assigned, &run.format)?;
+    let mut records = table.patch(old, rows, &assigned, &run.format)?;
 
     let is_moved: Vec<_> = old_keys.hashes.iter().zip(&records.hashes).map(|(old, new)| old != new).collect();
     if is_moved.contains(&true) {

@@ -81,7 +81,7 @@ pub(super) fn first_occurrences(run: &mut Run, changes: &Changes, result: &Recor
             Some(Vec::from_iter(numbers.iter().map(|number| KeyHash::of(&number.to_be_bytes()))))
         }
         None if table.definition.has_removals() => None,
-        None => Some(table.deletions(result)?.hashes),
+        None => Some(changes.deletions(table, result)?.hashes),
     };
     let is_first = match &identities {
         Some(identities) => Vec::from_iter(identities.iter().map(|row| run.affected.insert(*row))),
