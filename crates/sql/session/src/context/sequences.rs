@@ -1,8 +1,9 @@
 //! Gives out the values of identity and serial columns.
 //!
 //! Each such column has a counter in the log. An insert proposes a command that advances the counter by the number of
-//! its rows, and uses the values after apply has answered. Nothing is reserved in advance. So no value is given out
-//! twice, even after a crash or on another member.
+//! its rows, and uses the values after apply has answered. So no value is given out twice, even after a crash or on
+//! another member. A transaction that takes many single values reserves them in ranges that double. The rest of its last
+//! range is skipped.
 //!
 //! The session keeps a counter itself only while no other session can use it: for a temporary table, and until the
 //! commit of the transaction that has created the table or restarted the counter.
@@ -25,6 +26,10 @@ use parking_lot::Mutex;
 
 use crate::context::define_error::{propose, refusal};
 
+/// A transaction reserves this many single values one by one, so that a short one leaves no gap.
+const EXACT_RESERVATIONS_MAX: u32 = 16;
+const RANGE_VALUES_MAX: u32 = 4096;
+
 /// The counter of one column.
 #[derive(Clone, Debug)]
 pub(crate) struct Sequence {
@@ -42,6 +47,7 @@ pub(crate) struct SessionSequences {
     uncommitted: Vec<(usize, Counter)>,
     /// The counters of the committed temporary tables.
     temporary: Vec<Counter>,
+    ranges: Vec<ReservedRange>,
     /// The last value that the session has taken from each counter, for `currval`. The key is the topic and the column,
     /// because the id of a new table changes at its commit.
     current: BTreeMap<(String, ColumnId), i64>,
@@ -54,6 +60,16 @@ pub(crate) struct Counter {
     key: CounterKey,
     /// `None` before the first value.
     value: Option<SequenceValue>,
+}
+
+/// What the open transaction has reserved from one counter in the log.
+#[derive(Debug)]
+struct ReservedRange {
+    key: CounterKey,
+    identity: ColumnIdentity,
+    /// The number of single values that it has taken.
+    taken: u32,
+    unused: std::vec::IntoIter<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,11 +121,11 @@ impl Sequence {
         let ColumnIdentity { start, increment, min, max, .. } = self.identity;
         let key = self.key();
         let limit = if increment > 0 { max } else { min };
+        let (mut values, range_size) = session.lock().take_reserved(&key, self.identity, count);
 
         // Near the limit, a reservation has fewer values. The next one is then refused.
-        let mut values = Vec::with_capacity(count);
         while values.len() < count {
-            let count = u32::try_from(count - values.len()).unwrap_or(u32::MAX);
+            let count = u32::try_from(count - values.len()).unwrap_or(u32::MAX).max(range_size);
             let reserve = ReserveValues {
                 definition: self.table.id,
                 column: self.counter_name(),
@@ -134,8 +150,11 @@ impl Sequence {
             values.extend(all.take(reserved.count as usize));
         }
 
+        let mut session = session.lock();
+        if values.len() > count {
+            session.range(&key, self.identity).unused = values.split_off(count).into_iter();
+        }
         if let Some(last) = values.last() {
-            let mut session = session.lock();
             session.current.insert((key.topic, key.column), *last);
             session.last = Some(*last);
         }
@@ -151,6 +170,7 @@ impl Sequence {
     /// Sets the counter if the session has it. Otherwise returns false, and the caller must change the log.
     pub fn set_in(&self, session: &mut SessionSequences, value: SequenceValue) -> bool {
         let key = self.key();
+        session.ranges.retain(|range| range.key != key);
         if value.is_called {
             session.current.insert((key.topic.clone(), key.column), value.value);
         }
@@ -239,6 +259,33 @@ impl SessionSequences {
     /// Keeps the counters of temporary tables for later transactions. Call it after the commit has succeeded.
     pub fn keep_temporary(&mut self, counters: Vec<Counter>) {
         self.temporary = counters;
+    }
+
+    /// Gives up the values that the transaction has reserved and not used.
+    pub fn release_ranges(&mut self) {
+        self.ranges.clear();
+    }
+
+    /// Up to `count` values that the transaction has reserved earlier, and the least number that it reserves next.
+    fn take_reserved(&mut self, key: &CounterKey, identity: ColumnIdentity, count: usize) -> (Vec<i64>, u32) {
+        if self.counter(key).is_some() {
+            return (Vec::new(), 0);
+        }
+
+        let range = self.range(key, identity);
+        let has_many = count == 1 && range.taken >= EXACT_RESERVATIONS_MAX;
+        let range_size = if has_many { range.taken.min(RANGE_VALUES_MAX) } else { 0 };
+        range.taken = range.taken.saturating_add((count == 1).into());
+        (range.unused.by_ref().take(count).collect(), range_size)
+    }
+
+    fn range(&mut self, key: &CounterKey, identity: ColumnIdentity) -> &mut ReservedRange {
+        let known = self.ranges.iter().position(|range| range.key == *key && range.identity == identity);
+        let at = known.unwrap_or_else(|| {
+            self.ranges.push(ReservedRange { key: key.clone(), identity, taken: 0, unused: Default::default() });
+            self.ranges.len() - 1
+        });
+        &mut self.ranges[at]
     }
 
     fn counter(&mut self, key: &CounterKey) -> Option<&mut Counter> {

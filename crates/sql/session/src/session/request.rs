@@ -113,6 +113,11 @@ impl Session {
         effect: Effect,
         parameters: &[ScalarValue],
     ) -> Result<Answer, SqlError> {
+        // A query can call `nextval` without beginning a transaction.
+        if self.state.transaction.state == TransactionState::Idle {
+            self.state.at.sequences.lock().release_ranges();
+        }
+
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends());
         if self.state.request.is_pipelined && !ends && self.state.transaction.state == TransactionState::Idle {
             begin_implicit(&self.state.settings, &mut self.state.transaction, Modes::default());

@@ -77,6 +77,7 @@ pub(crate) fn discard_work(session: &mut SessionState) {
     take_pending(&session.privileges, &mut session.transaction, &session.at, 0);
     *session.at.writes.lock() = None;
     session.at.temporary.roll_back();
+    session.at.sequences.lock().release_ranges();
     session.transaction = Transaction::idle();
 }
 
