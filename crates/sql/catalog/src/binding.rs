@@ -47,6 +47,9 @@ pub struct Binding {
     /// The order of the joins of `select`, which was chosen when this state was created. Empty for the written order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub join_order: Vec<u32>,
+    /// Whether `approx_distinct` has the state and the result of `count(DISTINCT …)`. False in a state of release 0.3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counts_exactly: bool,
     /// The definitions that the query uses, by the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.

@@ -156,7 +156,7 @@ pub fn compile(
     // its key and its fingerprint (`meaning`), so that they do not depend on that choice.
     let mut meaning = layout.fingerprint;
     if ordered.is_some() {
-        let in_memory = StateTables::in_memory().with_recursion_limit(state.recursion_limit);
+        let in_memory = StateTables { tables: None, join_order: Vec::new(), ..state.clone() };
         let written = compile_plan(plan, session, sources, &in_memory, &[])?;
         nodes[root].key.clone_from(&written.nodes[written.root].key);
         meaning = written.layout.fingerprint;

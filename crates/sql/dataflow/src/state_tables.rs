@@ -16,6 +16,7 @@ pub struct StateTables {
     pub(crate) due_rows_max: usize,
     pub(crate) recursion_limit: RecursionLimit,
     pub(crate) join_order: Vec<u32>,
+    pub(crate) counts_exactly: bool,
 }
 
 impl StateTables {
@@ -32,6 +33,7 @@ impl StateTables {
             due_rows_max: usize::MAX,
             recursion_limit: RecursionLimit::default(),
             join_order: Vec::new(),
+            counts_exactly: false,
         }
     }
 
@@ -43,6 +45,12 @@ impl StateTables {
     /// Gives the joins an order from [`crate::choose_join_order`]. Stored state can only be used with its own order.
     pub fn with_join_order(self, join_order: Vec<u32>) -> Self {
         Self { join_order, ..self }
+    }
+
+    /// Maintains `approx_distinct` like `count(DISTINCT …)`. A row cannot be removed from an estimate, so each change
+    /// otherwise reads its whole group. Stored state can only be used with its own choice.
+    pub fn with_exact_counts(self, counts_exactly: bool) -> Self {
+        Self { counts_exactly, ..self }
     }
 
     /// Limits the rows that one operator outputs in a step because their time has come. See `Dataflow::has_backlog`.

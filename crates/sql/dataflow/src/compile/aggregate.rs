@@ -39,7 +39,7 @@ impl Compiler<'_> {
         let calls = aggregate
             .aggr_expr
             .iter()
-            .map(|call| retractable_call(call, schema))
+            .map(|call| retractable_call(call, schema, self.state.counts_exactly))
             .collect::<Result<Option<Vec<_>>, _>>()?;
         let mut detail = list(&aggregate.aggr_expr);
         if !groups.is_empty() {
@@ -102,13 +102,14 @@ impl Compiler<'_> {
     ) -> Result<Call, CompileError> {
         let RetractableCall { function, mut kind, arguments } = call;
         let filter = function.params.filter.as_ref();
+        let is_distinct = function.params.distinct || matches!(kind, Kind::CountDistinct { .. });
         if let Kind::Extreme { at, .. } | Kind::Percentile { at, .. } | Kind::CountDistinct { at } = &mut kind {
             *at = extremes.len();
             let data_type = arguments[0].get_type(schema)?;
             extremes.push(Extreme {
                 // With `DISTINCT`, the one column is encoded as a key, so that values that compare as equal have the
                 // same bytes.
-                codec: row_codec(vec![data_type.clone()])?.with_keys(function.params.distinct.into()),
+                codec: row_codec(vec![data_type.clone()])?.with_keys(is_distinct.into()),
                 data_type,
                 values: self.cache(&format!("extreme{at}"))?,
             });
@@ -198,9 +199,13 @@ struct RetractableCall<'a> {
 
 /// Determines how to retract a call from its function, argument type and result type. Returns `None` if it is not
 /// retractable.
-fn retractable_call<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<RetractableCall<'a>>, CompileError> {
+fn retractable_call<'a>(
+    call: &'a Expr,
+    schema: &DFSchema,
+    counts_exactly: bool,
+) -> Result<Option<RetractableCall<'a>>, CompileError> {
     let function = match call {
-        Expr::Alias(alias) => return retractable_call(&alias.expr, schema),
+        Expr::Alias(alias) => return retractable_call(&alias.expr, schema, counts_exactly),
         Expr::AggregateFunction(function) => function,
         _ => return Ok(None),
     };
@@ -216,6 +221,7 @@ fn retractable_call<'a>(call: &'a Expr, schema: &DFSchema) -> Result<Option<Retr
     let kind = match (name, &types[..], &result) {
         _ if Fold::of(&function.func).is_some() => Kind::Fold { at: 0 },
         ("count", [from], DataType::Int64) if params.distinct && !from.is_nested() => Kind::CountDistinct { at: 0 },
+        ("approx_distinct", [from], _) if counts_exactly && !from.is_nested() => Kind::CountDistinct { at: 0 },
         _ if params.distinct && !repeats_dont_matter => return Ok(None),
         ("count", _, DataType::Int64) => Kind::Count,
         ("sum", [DataType::Int64], DataType::Int64) => Kind::SumInt,

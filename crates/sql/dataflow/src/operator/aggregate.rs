@@ -22,6 +22,7 @@ mod totals;
 
 use std::sync::Arc;
 
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use hashbrown::HashMap;
@@ -85,7 +86,12 @@ impl Operator for Aggregate {
         }
         let mut arrays = self.key_codec.decode(keys.iter())?;
         for (column, call) in columns.into_iter().zip(&self.calls) {
-            arrays.push(column.finish(&call.kind, &self.extremes)?);
+            let values = column.finish(&call.kind, &self.extremes)?;
+            arrays.push(match call.kind {
+                // The result of `approx_distinct` is unsigned.
+                Kind::CountDistinct { .. } => cast(&values, self.output.field(arrays.len()).data_type())?,
+                _ => values,
+            });
         }
         Ok(ZBatch { rows: batch_of(&self.output, arrays, weights.len())?, weights })
     }

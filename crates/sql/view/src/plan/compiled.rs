@@ -83,6 +83,7 @@ pub(crate) struct Compiled {
     /// See [`Shape::finality`].
     finality: Finality,
     recursion_limit: RecursionLimit,
+    counts_exactly: bool,
 }
 
 /// The schema and key of a result.
@@ -205,6 +206,7 @@ impl Compiled {
             watermarks,
             finality,
             recursion_limit: RecursionLimit::default(),
+            counts_exactly: true,
             join_order: Vec::new(),
         })
     }
@@ -236,15 +238,16 @@ impl Compiled {
             watermarks: BTreeSet::new(),
             finality: relation.finality(),
             recursion_limit: RecursionLimit::default(),
+            counts_exactly: true,
             join_order: Vec::new(),
         })
     }
 
-    /// Applies the option `recursion_limit` of a view, if it has one. Fails if its value is invalid.
-    pub fn with_recursion_limit(self, binding: &Binding) -> Result<Self, SqlError> {
-        let Some(text) = &binding.recursion_limit else { return Ok(self) };
-        let recursion_limit = text.parse::<RecursionLimit>().map_err(SqlError::invalid_parameter)?;
-        Ok(Self { recursion_limit, ..self })
+    /// Applies what `binding` says about the operators. Fails if its option `recursion_limit` is invalid.
+    pub fn with_options_of(self, binding: &Binding) -> Result<Self, SqlError> {
+        let limit = binding.recursion_limit.as_deref().map(str::parse::<RecursionLimit>).transpose();
+        let recursion_limit = limit.map_err(SqlError::invalid_parameter)?.unwrap_or_default();
+        Ok(Self { recursion_limit, counts_exactly: binding.counts_exactly, ..self })
     }
 
     /// The cuts at which a reader that begins now omits the hidden events of its inputs.
@@ -370,7 +373,10 @@ impl Compiled {
 
     /// Creates the dataflow, resuming from the state in `tables`.
     pub fn dataflow(&self, tables: StateTables) -> Result<Dataflow, CompileError> {
-        let tables = tables.with_recursion_limit(self.recursion_limit).with_join_order(self.join_order.clone());
+        let tables = tables
+            .with_recursion_limit(self.recursion_limit)
+            .with_join_order(self.join_order.clone())
+            .with_exact_counts(self.counts_exactly);
         compile(&self.plan, self.context.state(), &|scan| self.source(scan), tables)
     }
 

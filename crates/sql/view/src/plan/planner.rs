@@ -94,7 +94,7 @@ impl Planner {
             let mut compiled = Compiled::plan(&binding.query(), binding.time_zone(), &names)?;
             compiled.hiding_cuts.clone_from(&binding.hiding_cuts);
             compiled.join_order.clone_from(&binding.join_order);
-            compiled.with_recursion_limit(binding)
+            compiled.with_options_of(binding)
         };
 
         let bound = plan_with(InputColumns::new())?;

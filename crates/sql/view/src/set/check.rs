@@ -18,6 +18,7 @@ use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{Binding, SqlCatalog, UNCOMMITTED};
 use daybook_table::Relation;
 use daybook_text::sqlstate;
+use daybook_types::RulesVersion;
 
 use crate::plan::compiled::Shape;
 use crate::relation::changelog::check_topic;
@@ -76,9 +77,11 @@ impl Checker<'_> {
         let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
         // The present ends of the event topics, so that every member omits the same already deleted events.
         let hiding_cuts = compiled.present_hiding_cuts(self.views.shard())?;
-        let binding =
-            Binding { recursion_limit: create.options.get("recursion_limit").cloned(), hiding_cuts, ..binding };
-        let compiled = self.with_ordered_joins(compiled.with_recursion_limit(&binding)?, &definitions)?;
+        let recursion_limit = create.options.get("recursion_limit").cloned();
+        // All members must compute the same rows.
+        let counts_exactly = self.views.shard().rules() >= RulesVersion::SAFE_DEFAULTS;
+        let binding = Binding { recursion_limit, counts_exactly, hiding_cuts, ..binding };
+        let compiled = self.with_ordered_joins(compiled.with_options_of(&binding)?, &definitions)?;
         let binding = Binding { join_order: compiled.join_order.clone(), ..binding };
         let shape = compiled.shape()?;
         self.check_options(create, &shape, &definitions)?;

@@ -311,7 +311,8 @@ impl Draft {
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
         let planner = self.planner().keeping_events(old.keeps_events);
-        let new_plan = planner.plan(&Binding { reads_stored_tables: old.reads_stored_tables, ..new.clone() })?;
+        let Binding { reads_stored_tables, counts_exactly, .. } = *old;
+        let new_plan = planner.plan(&Binding { reads_stored_tables, counts_exactly, ..new.clone() })?;
 
         // A plan does not show everything about a table or a function.
         let redefined = new.inputs.keys().filter(|name| self.redefined.contains(*name));
