@@ -1,5 +1,6 @@
 """Loads and measures Daybook and the servers that it is compared with. Each class starts its server."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -36,8 +37,25 @@ def memory_mb(pid, peak=False):
 
 
 def processor_s(pid):
-    """Includes the children. Reads the clock of clock_getcpuclockid(3), which is more precise than the ticks in /proc."""
-    return sum(time.clock_gettime(~each << 3 | 2) for each in process_tree(pid))
+    """Includes the children."""
+    return sum(map(own_processor_s, process_tree(pid)))
+
+
+def own_processor_s(pid):
+    """Reads the clock of clock_getcpuclockid(3), which is more precise than the ticks in /proc."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
+def lifetime_processor_s(pid):
+    """Like `processor_s`, but also includes the children that have ended, such as the closed sessions of PostgreSQL."""
+    running_s = 0
+    for each in process_tree(pid):
+        with contextlib.suppress(OSError):
+            running_s += own_processor_s(each)
+
+    # These are `cutime` and `cstime` of proc_pid_stat(5).
+    ended_ticks = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    return running_s + sum(map(int, ended_ticks)) / os.sysconf("SC_CLK_TCK")
 
 
 def retry(action):
@@ -122,8 +140,8 @@ class Postgres(harness.Postgres):
     COLUMNS = ("position bigint generated always as identity primary key, stream text not null,"
                " version int not null, id uuid not null, type text not null, data bytea not null")
 
-    def __init__(self, directory, *parameters):
-        super().__init__(directory, *parameters)
+    def __init__(self, directory, *parameters, **more):
+        super().__init__(directory, *parameters, **more)
         self.start()
         VERSIONS[self.name] = self.sql("show server_version").split()[0]
 

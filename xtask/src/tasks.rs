@@ -72,6 +72,7 @@ pub const TASKS: &[Task] = &[
     ("bench overview", "bench/overview", "the parts that the first tables of bench/README.md show"),
     ("bench build", "bench/build", "the time of a build from an empty directory"),
     ("bench analytics", "bench/analytics", "product analytics over captured events, compared with DuckDB and PostgreSQL"),
+    ("bench breadth", "bench/breadth", "many ordinary operations through each interface, compared with PostgreSQL"),
     ("bench capture", "bench/capture", "the PostgreSQL source, compared with Debezium"),
     ("bench cluster", "bench/cluster", "three members, compared with Apache Kafka"),
     ("bench compaction", "bench/compaction", "the speed of compaction, and its effect on writers"),
