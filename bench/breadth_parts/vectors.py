@@ -1,9 +1,8 @@
 """The nearest vectors without an index. Daybook captures the tables from a PostgreSQL with pgvector."""
 
 import random
-from pathlib import Path
 
-from harness import install
+from harness import postgres
 from measure import servers
 
 from breadth_parts.method.rows import Rows, label
@@ -13,18 +12,8 @@ DIMENSIONS = 384
 DIFFERENT_VECTORS = 500
 
 
-class PostgresWithVectors(servers.Postgres):
-    """Debian 12 has no package of pgvector. tests/migrations uses the same installation."""
-
-    HOME = install.CLIENTS / "pgvector-0.8.1"
-
-    @classmethod
-    def install(cls) -> None:
-        install.once(cls.HOME, [], lambda: install.create_conda_environment(cls.HOME, "postgresql=18", "pgvector=0.8.1"))
-
-    @classmethod
-    def program(cls, name: str) -> Path:
-        return cls.HOME / "bin" / name
+class PostgresWithVectors(postgres.PostgresWithVectors, servers.Postgres):
+    pass
 
 
 def vectors(rows: Rows) -> None:

@@ -106,3 +106,17 @@ class Postgres(Server):
 
     def sql(self, text, database="postgres"):
         return self.client("psql", "-d", database, "-XqAtc", text)
+
+
+class PostgresWithVectors(Postgres):
+    """Debian 12 has no package of pgvector."""
+
+    HOME = install.CLIENTS / "pgvector-0.8.1"
+
+    @classmethod
+    def install(cls) -> None:
+        install.once(cls.HOME, [], lambda: install.create_conda_environment(cls.HOME, "postgresql=18", "pgvector=0.8.1"))
+
+    @classmethod
+    def program(cls, name: str) -> pathlib.Path:
+        return cls.HOME / "bin" / name

@@ -8,7 +8,8 @@ import math
 import psycopg
 from databases import PostgresDatabase
 from deployment import Deployment
-from harness import Postgres, install, long_tier
+from harness import long_tier
+from harness.postgres import PostgresWithVectors
 from psycopg.types.range import DateRange, Int4Range, NumericRange, TimestamptzRange
 
 TABLE = """
@@ -230,20 +231,6 @@ def test_an_own_table_has_char_columns():
         assert app.refusal("INSERT INTO codes VALUES ('abcd')").sqlstate == "22001"
         assert app.refusal("INSERT INTO codes VALUES ('a  ')").sqlstate == "23505"
         assert "padding" in str(app.refusal("CREATE TABLE other (code char(2))", "ALTER TABLE other ALTER code TYPE char(5)"))
-
-
-class PostgresWithVectors(Postgres):
-    """Debian 12 has no package of pgvector."""
-
-    HOME = install.CLIENTS / "pgvector-0.8.1"
-
-    @classmethod
-    def install(cls):
-        install.once(cls.HOME, [], lambda: install.create_conda_environment(cls.HOME, "postgresql=18", "pgvector=0.8.1"))
-
-    @classmethod
-    def program(cls, name):
-        return cls.HOME / "bin" / name
 
 
 class VectorDatabase(PostgresDatabase):

@@ -16,6 +16,12 @@ from steps import SEEDS, Failure, migration, operation, require
 def replace_column(world, table, column, type, ending):
     world.require_new_column(table)
     replaced = table.columns[column]
+    # A policy denies unless the source has seen both columns together. It does not if another migration makes it compare the table.
+    is_read_by_policy = column == "tenant" and world.database.sql("SELECT 1 FROM pg_policies")
+    if is_read_by_policy:
+        require(not world.is_in_transaction())
+        world.backup = None
+        world.catch_up()
     # If the table is replaced too, the source continues the column by its name, and so keeps its earlier names.
     world.separate(table, "replacement after a swap" if has_successor(table, replaced) else "replacement")
     if type == "other":
@@ -33,6 +39,8 @@ def replace_column(world, table, column, type, ending):
         # In MySQL, only a single statement is atomic.
         for change in [", ".join(changes)] if ending == "commit" else changes:
             world.mysql.sql(f"ALTER TABLE {table.name} {change}")
+    if is_read_by_policy:
+        world.catch_up()
 
 
 @operation(column=("customers.label", "orders.score", "payments.document"), seed=SEEDS)

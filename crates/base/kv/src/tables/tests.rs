@@ -390,7 +390,8 @@ fn scans_skip_the_removed_ends_of_a_queue_and_find_later_keys_there() {
         [table.scan(&[]).next(), table.scan(&[]).next_back()].map(|entry| entry.map(|entry| entry.unwrap().0.get_u32()))
     };
     let changes_read = |tables: &Tables| {
-        let (version, mut count) = (tables.version(), 0);
+        let version = tables.version();
+        let mut count = 0;
         version.gaps.scan(&([0, 1].into()..[0, 2].into()), |keys| {
             count = version.range(keys).count();
             version.range(keys)
