@@ -16,10 +16,10 @@ from steps import SEEDS, Failure, migration, operation, require
 def replace_column(world, table, column, type, ending):
     world.require_new_column(table)
     replaced = table.columns[column]
-    # A policy denies unless the source has seen both columns together. It does not if another migration makes it compare the table.
+    # A policy denies unless the source has seen both columns together. It does not in an empty table, or if it compares the table.
     is_read_by_policy = column == "tenant" and world.database.sql("SELECT 1 FROM pg_policies")
     if is_read_by_policy:
-        require(not world.is_in_transaction())
+        require(not world.is_in_transaction() and world.in_model(table.query))
         world.backup = None
         world.catch_up()
     # If the table is replaced too, the source continues the column by its name, and so keeps its earlier names.
