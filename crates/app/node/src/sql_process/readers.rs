@@ -130,7 +130,7 @@ fn of_sink(
     });
     // A sink of events whose query has failed needs the records after its last batch.
     let positions = positions.or_else(|| {
-        let held = daybook_view::held_for_correction(&views, &sink.view_name()).filter(|held| !held.is_empty())?;
+        let held = daybook_view::held_for_correction(views, &sink.view_name()).filter(|held| !held.is_empty())?;
         Some(ReaderProgress::Offsets(held.into_iter().map(|(id, next)| ReaderPosition::new(id, Some(next))).collect()))
     });
     // Upserts combine changes, so the number of rows that are still to be written is not known.

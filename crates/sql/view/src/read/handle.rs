@@ -341,7 +341,7 @@ impl ViewHandle {
     /// Records that aren't in the view, and the age of the oldest of them.
     pub(crate) fn lag(&self, lsn: Lsn) -> (u64, u64) {
         let shared = &self.shared;
-        let (topics, ends) = read_offsets(&shared);
+        let (topics, ends) = read_offsets(shared);
         let cut = shared.shard.cut_of(&topics);
         let mut records = 0;
         for (partition, cut) in cut.partitions() {

@@ -128,7 +128,7 @@ fn unfinished(views: &Views, survey: &Survey, Replacement { view, create, .. }: 
     match status.state {
         ViewState::Stalled { reason } => Some(format!("the new state of view \"{view}\" is stalled: {reason}")),
         ViewState::Live | ViewState::Elsewhere
-            if awaits_sink(&shared, &views.locator().other_copies(&survey.views[&create.name].state), false) =>
+            if awaits_sink(shared, &views.locator().other_copies(&survey.views[&create.name].state), false) =>
         {
             Some(format!("the sink of view \"{view}\" must first deliver a batch; see daybook.sinks"))
         }

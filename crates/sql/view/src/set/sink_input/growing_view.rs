@@ -105,7 +105,7 @@ impl GrowingView {
         rows_max: usize,
     ) -> Result<RecordBatch, SnapshotError> {
         let shared = &self.view.shared;
-        let read = with_outbox(&shared, batch.end, |outbox| {
+        let read = with_outbox(shared, batch.end, |outbox| {
             let is_unchanged = digest_in(outbox, batch.start..batch.end) == Some(batch.digest);
             is_unchanged.then(|| outbox.read(batch.start..batch.end, cursor, rows_max)).transpose()
         })?;

@@ -125,7 +125,7 @@ impl Moves {
     fn complete_arrivals(&mut self, local: &[LocalRelation], definitions: &SqlCatalog) {
         let earlier = std::mem::take(&mut self.readable_since);
         for relation @ LocalRelation { item, shared, .. } in local {
-            if shared.presence() != Presence::Arriving || !report_of(&shared).is_live {
+            if shared.presence() != Presence::Arriving || !report_of(shared).is_live {
                 continue;
             }
             let since = earlier.get(&item.id).copied().unwrap_or_else(Instant::now);
