@@ -80,16 +80,16 @@ async fn a_new_state_does_not_omit_the_parked_events_of_a_cause() {
     node.sql("INSERT INTO e VALUES (1, 'a-1'), (2, 'a-1'), (3, 'a-1')").await;
     assert_eq!(events(&mut node, "s", "a").await, ["a-1|0|1"]);
 
-    // For the new state, the cause of row 4 is handled, so that row is not even parked.
+    // The new state has already produced the appended row of that cause, so row 4 is new, and waits too.
     node.sql(&format!("CREATE OR REPLACE SINK s FROM ({select} WHERE id > 0) INTO EVENTS (category = 'a')")).await;
     node.sql("INSERT INTO e VALUES (4, 'a-1'), (10, 'a-1')").await;
     node.sql("WAIT FOR SINK s").await;
-    assert_eq!(node.parked_reasons().len(), 3);
+    assert_eq!(node.parked_reasons().len(), 4);
 
     let invalid = node.sinks.parked("s").unwrap().remove(0).id;
     node.sinks.skip("s", Some(invalid)).await.unwrap();
     until(|| node.parked_reasons().is_empty()).await;
-    assert_eq!(events(&mut node, "s", "a").await, ["a-1|0|1", "a-1|1|3", "a-1|2|10"]);
+    assert_eq!(events(&mut node, "s", "a").await, ["a-1|0|1", "a-1|1|3", "a-1|2|4", "a-1|3|10"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
