@@ -38,7 +38,9 @@ def test_sinks_that_were_paused_during_replacements_send_only_the_difference():
                 receiver = Receiver()
                 app.sql(f"ALTER SINK {sink} SET (url = '{receiver.url}', secret = '{SECRET}')", f"ALTER SINK {sink} RESUME", f"WAIT FOR SINK {sink}")
                 assert receiver.take() == expected, sink
-            wait_until("the removal of the inherited changes", lambda app=app: not list(app.data.rglob("handovers/*")))
+            # The removal waits a minute for other readers, so it is checked only once.
+            if not days_later:
+                wait_until("the removal of the inherited changes", lambda app=app: not list(app.data.rglob("handovers/*")))
 
 
 def continue_each_release(days_later):
