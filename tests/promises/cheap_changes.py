@@ -89,3 +89,34 @@ def test_a_queue_finds_its_first_job_before_and_among_the_deleted_ones():
         for id in (5000, -1):
             app.sql(f"INSERT INTO jobs VALUES ({id})")
             assert app.sql(first) == [(id,)]
+
+
+def test_an_update_keeps_the_values_that_its_record_lacks_in_each_format():
+    with Deployment() as app, app.connect() as session:
+        for format in ("json", "avro", "protobuf"):
+            table = f"in_{format}"
+            app.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, n int, price numeric(6,2), gone int) FORMAT {format}", f"INSERT INTO {table} VALUES (1, 1, 1.5, 9)",
+                    f"ALTER TABLE {table} ADD size int NOT NULL DEFAULT 7", f"ALTER TABLE {table} DROP gone", f"ALTER TABLE {table} ADD gone int")
+            assert app.sql(f"UPDATE {table} SET n = 2 RETURNING n, price::text, size, gone") == [(2, "1.50", 7, None)], format
+
+            with session.transaction():
+                session.execute(f"ALTER TABLE {table} ADD later int NOT NULL DEFAULT 8")
+                assert session.execute(f"UPDATE {table} SET n = 3 RETURNING n, size, later").fetchall() == [(3, 7, 8)], format
+            app.expect(f"SELECT n, size, gone, later FROM {table}", [(3, 7, None, 8)])
+
+
+def test_a_change_of_columns_does_not_open_the_store_again():
+    def openings():
+        return sum(path.read_text().count("view resumes from its checkpoint") for path in app.directory.glob("*.log"))
+
+    with Deployment() as app:
+        app.sql(NOTES, "INSERT INTO notes (body) VALUES ('a')")
+        for change in ("ADD size int DEFAULT 7", "DROP size"):
+            app.expect("SELECT body FROM notes", [("a",)])
+            app.sql(f"ALTER TABLE notes {change}")
+        app.expect("SELECT * FROM notes", [(1, "a")])
+        assert openings() == 0
+
+        app.restart()
+        app.expect("SELECT * FROM notes", [(1, "a")])
+        assert openings() == 1
