@@ -115,6 +115,10 @@ def test_a_restored_webhook_reports_that_its_receiver_can_have_lost_changes():
         for sink, receiver in receivers.items():
             assert delivered(app, sink, receiver) == [("upserted", 9, "bob", 30)]
 
+        # If the slot still had the order, the source would read it again, and the sinks could send its deletion.
+        [(end,)] = app.upstream.sql("SELECT pg_current_wal_lsn()::text")
+        passed = f"SELECT 1 FROM pg_replication_slots WHERE database = current_database() AND confirmed_flush_lsn >= '{end}'"
+        wait_until("the slot passes the order", lambda: app.upstream.sql(passed))
         app.kill()
         app.upstream.sql("DELETE FROM orders WHERE id = 3")
         restore(app)
