@@ -19,7 +19,7 @@ use std::sync::Arc;
 use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, Applied, Command, LeaseId, LockHolder, Outcome, Proposable, ProposeError, Stage};
 use daybook_state::access::AccessState;
-use daybook_state::definition::Definitions;
+use daybook_state::definition::{Definitions, SinkRequests};
 use daybook_types::{Lsn, NodeId, SendSync, ShardId, Term, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -37,6 +37,7 @@ pub trait ShardConnection: Debug + Send + Sync {
     fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>>;
     fn erasures(&self) -> Arc<Erasures>;
     fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>>;
+    fn watch_sink_requests(&self) -> watch::Receiver<Arc<SinkRequests>>;
     fn member_roles(&self) -> Arc<MemberRoles>;
     fn is_outdated(&self) -> bool;
     fn applied(&self) -> Lsn;

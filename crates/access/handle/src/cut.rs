@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use daybook_state::apply::{Cuts, StepChanges};
+use daybook_state::apply::{Cuts, StepChanges, Steps};
 use daybook_state::partition::PartitionCut;
 use daybook_types::codec::Codec;
 use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
@@ -43,6 +43,32 @@ impl Cut {
 
     pub fn new(lsn: Lsn, time: TimestampMs, partitions: BTreeMap<PartitionId, PartitionCut>) -> Self {
         Self { lsn, time, partitions: Arc::new(partitions) }
+    }
+
+    /// All partitions at the end of `steps`, or those of `topics`.
+    pub fn latest(steps: &Steps, topics: Option<&[TopicId]>) -> Self {
+        let (_, latest) = steps.range();
+        Self::new(latest, steps.time_at(latest), steps.at(latest, topics).unwrap_or_default())
+    }
+
+    /// All partitions as of `lsn`, if `steps` have it.
+    pub fn at(steps: &Steps, lsn: Lsn) -> Option<Self> {
+        Some(Self::new(lsn, steps.time_at(lsn), steps.at(lsn, None)?))
+    }
+
+    /// See [`ShardHandle::cuts_after`]. The cuts are built while the result is read, which no longer needs `steps`.
+    pub fn all_after(
+        steps: &Steps,
+        lsn: Lsn,
+        topics: &[TopicId],
+        max: usize,
+    ) -> Option<impl Iterator<Item = Self> + use<>> {
+        let mut partitions = steps.at(lsn.min(steps.range().1), Some(topics))?;
+        let cut = move |StepChanges { lsn, time, partitions: changed }| {
+            partitions.extend(changed);
+            Self::new(lsn, time, partitions.clone())
+        };
+        Some(steps.changes_after(lsn, topics, max).into_iter().map(cut))
     }
 
     /// One partition as of this cut, or `None` if it did not exist or is not part of the cut.
@@ -73,19 +99,17 @@ impl Cut {
 impl ShardHandle {
     /// All partitions now, exactly as of one LSN.
     pub fn cut(&self) -> Cut {
-        self.latest_cut(None)
+        self.inspect_steps(|steps| Cut::latest(steps, None))
     }
 
     /// The partitions of `topics` now, exactly as of one LSN.
     pub fn cut_of(&self, topics: &[TopicId]) -> Cut {
-        self.latest_cut(Some(topics))
+        self.inspect_steps(|steps| Cut::latest(steps, Some(topics)))
     }
 
     /// All partitions as of `lsn`. `None` if it isn't applied yet or no longer remembered.
     pub fn cut_at(&self, lsn: Lsn) -> Option<Cut> {
-        let (partitions, time) =
-            self.derived.inspect_steps(|steps| Some((steps.at(lsn, None)?, steps.time_at(lsn))))?;
-        Some(Cut::new(lsn, time, partitions))
+        self.inspect_steps(|steps| Cut::at(steps, lsn))
     }
 
     /// All partitions as of the latest LSN whose entries were all proposed at `time` or before.
@@ -97,23 +121,11 @@ impl ShardHandle {
     /// Cuts of `topics` after `lsn`: one per LSN at which any of them changed, oldest first, at most `max`. `None` if
     /// the history after `lsn` is no longer available; continue from [`Self::cut_of`].
     pub fn cuts_after(&self, lsn: Lsn, topics: &[TopicId], max: usize) -> Option<Vec<Cut>> {
-        let (mut partitions, changes) = self.derived.inspect_steps(|steps| {
-            let (oldest, latest) = steps.range();
-            let before = steps.at(lsn.min(latest), Some(topics)).filter(|_| lsn >= oldest)?;
-            Some((before, steps.changes_after(lsn, topics, max)))
-        })?;
-        let cut = |StepChanges { lsn, time, partitions: changed }| {
-            partitions.extend(changed);
-            Cut::new(lsn, time, partitions.clone())
-        };
-        Some(changes.into_iter().map(cut).collect())
+        self.inspect_steps(|steps| Cut::all_after(steps, lsn, topics, max)).map(Iterator::collect)
     }
 
-    fn latest_cut(&self, topics: Option<&[TopicId]>) -> Cut {
-        let (lsn, time, partitions) = self.derived.inspect_steps(|steps| {
-            let (_, latest) = steps.range();
-            (latest, steps.time_at(latest), steps.at(latest, topics).unwrap_or_default())
-        });
-        Cut::new(lsn, time, partitions)
+    /// Calls `look` with the recent steps. Apply is blocked meanwhile, so keep it short.
+    pub fn inspect_steps<T>(&self, look: impl FnOnce(&Steps) -> T) -> T {
+        self.derived.inspect_steps(look)
     }
 }

@@ -74,8 +74,8 @@ pub use daybook_state::apply::{CLOCK_TOPIC, Digest, OrderProgress, RecoveryPlan,
 pub use daybook_state::consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_state::definition::{
     Definition, DefinitionKind, Definitions, Dependency, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA,
-    SKIPPED_RECORDS_KEY, SQL_ONLY_TOPIC_KEY, SequencesOfDefinition, StoredLease, StoredParkedRow, StoredSink,
-    StoredSource, connection_name, policy_name, property_key,
+    SKIPPED_RECORDS_KEY, SQL_ONLY_TOPIC_KEY, SequencesOfDefinition, SinkRequest, SinkRequests, StoredLease,
+    StoredParkedRow, StoredSink, StoredSource, connection_name, policy_name, property_key,
 };
 pub use daybook_state::event_stream::{
     EventLocation, FirstEvent, InMemory, Located, Order, PositionGaps, STREAM_OF_STREAMS, StoreEpoch, Stream, StreamId,

@@ -31,7 +31,7 @@ use crate::handle::ShardHandle;
 const REFERENCED_BYTES_MIN: usize = 1024;
 
 /// Stored batches, with all that a reader needs to decide which records are visible.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Codec)]
 pub struct BatchRange {
     /// The offset after the last batch, or the requested offset if there is none.
     pub next_offset: Offset,

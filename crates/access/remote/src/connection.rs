@@ -1,6 +1,6 @@
 //! The SQL process's side of its connection to the shard in the node.
 //!
-//! Reads of records and proposals are calls over a socket. But every statement also needs topics, users and
+//! Proposals, and the reads that `feed.rs` cannot answer, are calls over a socket. But every statement also needs topics, users and
 //! definitions, and a call for each would be too slow. So this side keeps copies of them, and fetches one again only
 //! when its counter in shared memory has changed. Background threads wait for changes in the node, and wake the views
 //! that watch them.
@@ -13,12 +13,13 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use daybook_catalog::{Catalog, MemberRoles, Topic};
+use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, Command, Entry, Outcome, ProposeError};
 use daybook_handle::{
-    Answer, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
+    Answer, Cut, Definitions, Erasure, Erasures, ProposalTerms, Proposed, Query, ShardClient, ShardConnection,
+    SinkRequests,
 };
 use daybook_net::ipc::{Call, Link, SharedCounters, Stream};
 use daybook_state::access::AccessState;
@@ -31,11 +32,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::call_limit::CallLimit;
-use crate::server::ToShard;
+use crate::feed::{Recent, Update};
+use crate::server::{ToShard, WAKE_INTERVAL_MIN};
 use crate::shared_barriers::SharedBarriers;
-
-/// Limits the wake-ups that a busy log causes in both processes.
-const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
 
 #[derive(Debug)]
 struct Connection {
@@ -52,7 +51,9 @@ struct Connection {
     access: Copied<AccessState>,
     definitions: Copied<Definitions>,
     erasures: Copied<Erasures>,
+    sink_requests: Copied<SinkRequests>,
     members: Copied<MemberRoles>,
+    recent: Mutex<Recent>,
     is_outdated: AtomicBool,
     applied: watch::Sender<Lsn>,
     /// The applied LSN after the last change of a watched topic.
@@ -76,7 +77,9 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     let mut changes = link.open(ToShard::watch_metadata())?;
     let is_outdated = AtomicBool::new(changes.receive()?);
     let (is_watched, watchers) = mpsc::sync_channel(1);
-    let (catalog, access, definitions, erasures, members, applied, topics) = Default::default();
+    let mut feed = link.open(ToShard::feed())?;
+    let recent = Mutex::new(Recent::new(counters, feed.receive()?));
+    let (catalog, access, definitions, erasures, sink_requests, members, applied, topics) = Default::default();
     let link = Arc::new(link);
     let proposals = Arc::new(CallLimit::new());
     let barriers = {
@@ -97,7 +100,9 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
         access,
         definitions,
         erasures,
+        sink_requests,
         members,
+        recent,
         is_outdated,
         applied,
         topics,
@@ -112,8 +117,8 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
     })?;
     spawn_detached("shard-applied", move || watchers.iter().for_each(|()| for_applied.follow_applied()))?;
 
-    let for_topics = Arc::clone(&connection);
-    spawn_detached("shard-topics", move || for_topics.follow_topics().unwrap_or_else(|error| lost(error)))?;
+    let for_feed = Arc::clone(&connection);
+    spawn_detached("shard-feed", move || for_feed.follow_feed(feed).unwrap_or_else(|error| lost(error)))?;
     Ok(ShardClient::new(connection))
 }
 
@@ -123,20 +128,27 @@ impl Connection {
             self.access();
             self.definitions();
             self.erasures();
+            self.watch_sink_requests();
             self.is_outdated.store(changes.receive()?, Ordering::Relaxed);
         }
     }
 
-    fn follow_topics(&self) -> io::Result<()> {
-        let mut changes = self.link.open(ToShard::watch_topics())?;
+    fn follow_feed(&self, mut feed: Stream<(), Update>) -> io::Result<()> {
         loop {
-            let began = Instant::now();
-            changes.receive()?;
+            let update = feed.receive()?;
+            self.recent.lock().add(update);
             self.topics.send_replace(self.applied());
-
-            std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
-            changes.send(&())?;
         }
+    }
+
+    /// The cut of all partitions, after entries that the feed has not sent. The node sends only the difference.
+    fn latest_cut(&self) -> Cut {
+        let known = self.recent.lock().lsn();
+        let steps = self.call(ToShard::steps_after(known));
+
+        let mut recent = self.recent.lock();
+        recent.add_steps(steps);
+        recent.latest_cut()
     }
 
     /// Returns when no receiver is left, so that writes cost nothing here unless a statement waits for them.
@@ -173,14 +185,8 @@ impl ShardConnection for Connection {
 
     fn catalog(&self) -> Arc<Catalog> {
         self.current(Metadata::Catalog, &self.catalog, || {
-            let (configs, table_topics, topics) = self.call(ToShard::catalog());
-            let mut catalog = Catalog::default();
-            catalog.restore_configs(configs);
-            catalog.set_table_topics(table_topics);
-            for (id, topic) in topics {
-                catalog.restore(Topic::decode(id, topic).expect("the same program encoded it"));
-            }
-            Arc::new(catalog)
+            let earlier = Arc::clone(&self.catalog.value.borrow());
+            Arc::new(self.call(ToShard::catalog()).apply(&earlier))
         })
     }
 
@@ -200,7 +206,11 @@ impl ShardConnection for Connection {
     }
 
     fn definitions(&self) -> Arc<Definitions> {
-        self.current(Metadata::Definitions, &self.definitions, || self.call(ToShard::definitions()))
+        self.current(Metadata::Definitions, &self.definitions, || {
+            let mut all = Definitions::clone(&self.definitions.value.borrow());
+            all.follow(self.call(ToShard::definitions()));
+            Arc::new(all)
+        })
     }
 
     fn watch_definitions(&self) -> watch::Receiver<Arc<Definitions>> {
@@ -221,6 +231,11 @@ impl ShardConnection for Connection {
     fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
         self.erasures();
         self.erasures.value.subscribe()
+    }
+
+    fn watch_sink_requests(&self) -> watch::Receiver<Arc<SinkRequests>> {
+        self.current(Metadata::SinkRequests, &self.sink_requests, || self.call(ToShard::sink_requests()));
+        self.sink_requests.value.subscribe()
     }
 
     fn member_roles(&self) -> Arc<MemberRoles> {
@@ -262,16 +277,15 @@ impl ShardConnection for Connection {
     }
 
     fn query(&self, query: Query) -> Answer {
-        // `CutsAfter` asks how the partitions of `topics` have advanced after `lsn`. An idle view asks this whenever a
-        // statement needs it at a later LSN. If the counters show no change, the call is saved.
-        if let Query::CutsAfter(lsn, topics, _) = &query
-            && !topics.iter().any(|topic| self.counters.may_have_changed(*topic, *lsn))
-        {
-            return Answer::CutsAfter(Some(Vec::new()));
+        if let Some(answer) = self.recent.lock().answer(&query) {
+            return answer;
         }
 
         let _permit = self.reads.acquire();
-        self.call(ToShard::query(query))
+        match query {
+            Query::Cut() => Answer::Cut(self.latest_cut()),
+            query => self.call(ToShard::query(query)),
+        }
     }
 
     fn send_proposal(&self, commands: Vec<Command>, terms: ProposalTerms) -> Proposed<Acknowledged<Vec<Outcome>>> {

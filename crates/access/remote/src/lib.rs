@@ -7,11 +7,15 @@
 //! Files:
 //! - `server.rs`: the side of the shard.
 //! - `connection.rs`: the side of the other process.
+//! - `feed.rs`: the recent changes, which the shard sends without a request.
+//! - `catalog_update.rs`: the changes of its copy of the topics.
 //! - `call_limit.rs`: how many of its calls run at once.
 //! - `shared_barriers.rs`: one call for the read barriers of many sessions.
 
 mod call_limit;
+mod catalog_update;
 mod connection;
+mod feed;
 mod server;
 mod shared_barriers;
 

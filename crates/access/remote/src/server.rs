@@ -11,16 +11,25 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daybook_catalog::{DynamicConfigs, MemberRoles, TableTopics};
+use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, Entry, Outcome, ProposeError};
-use daybook_handle::{Answer, Definitions, ProposalTerms, Query, ShardConnection, ShardHandle};
+use daybook_handle::{Answer, Definitions, ProposalTerms, Query, ShardConnection, ShardHandle, SinkRequests};
 use daybook_net::ipc::{Link, SharedCounters, Stream};
-use daybook_state::apply::ChangeCounters;
-use daybook_types::{Lsn, ShardId, TopicId};
+use daybook_state::apply::{ChangeCounters, StepsUpdate};
+use daybook_state::definition::DefinitionsUpdate;
+use daybook_types::{Lsn, ShardId};
 use futures::future::{Either, select};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use crate::catalog_update::CatalogUpdate;
+use crate::feed::Update;
+
+/// Limits the wake-ups that a busy log causes in both processes.
+pub(crate) const WAKE_INTERVAL_MIN: Duration = Duration::from_micros(250);
 
 daybook_net::ipc::requests! {
     /// The requests of the client. A new read belongs in the table of [`Query`], which also works within one process.
@@ -28,21 +37,25 @@ daybook_net::ipc::requests! {
     session: &Session;
 
     Id fn id() -> ShardId = session.shard.id();
-    /// The topics are encoded as in a checkpoint.
-    Catalog fn catalog() -> (DynamicConfigs, TableTopics, Vec<(TopicId, Bytes)>) = session.catalog();
+    /// The changes since the last such request.
+    Catalog fn catalog() -> CatalogUpdate = session.catalog();
     /// Encoded as in a checkpoint.
     Access fn access() -> Vec<(Bytes, Option<Bytes>)> = Vec::from_iter(session.shard.access().encode().0);
-    Definitions fn definitions() -> Arc<Definitions> = session.shard.definitions();
+    /// The changes since the last such request.
+    Definitions fn definitions() -> DefinitionsUpdate = session.definitions();
     /// The encoded erasures after the first `known` ones.
     Erasures fn erasures(known: usize) -> Vec<Bytes> =
         session.shard.erasures().iter().skip(known).map(|erasure| erasure.encode()).collect();
+    SinkRequests fn sink_requests() -> Arc<SinkRequests> = Arc::clone(&session.shard.watch_sink_requests().borrow());
     Members fn members() -> Arc<MemberRoles> = session.shard.member_roles();
 
-    /// Answers now, and after each change of the definitions, the erasures, or the users and rules. The answer
-    /// says whether the member is outdated, and is also sent when that changes.
+    /// Answers now, and after each change of the definitions, the erasures, the requests to sinks, or the users and
+    /// rules. The answer says whether the member is outdated, and is also sent when that changes.
     WatchMetadata fn watch_metadata() -> bool as stream receiving () = session.watch_metadata(stream);
-    /// Answers now, and after a change of a watched topic. The client sends `()` when it is ready for the next answer.
-    WatchTopics fn watch_topics() -> () as stream receiving () = session.watch_topics(stream);
+    /// Answers now, and after a change of a watched topic or of metadata.
+    Feed fn feed() -> Update as stream receiving () = session.feed(stream);
+    /// Extends the feed to the latest entry.
+    StepsAfter fn steps_after(lsn: Lsn) -> StepsUpdate = session.shard.inspect_steps(|all| all.update_after(Some(lsn)));
     /// Answers once a later entry is applied.
     WaitAfter fn wait_after(lsn: Lsn) -> () = session.wait(session.shard.wait_applied(lsn.next()))?;
 
@@ -65,6 +78,10 @@ pub struct ShardServer {
 /// The server's side of one link.
 pub(crate) struct Session {
     shard: ShardHandle,
+    counters: ChangeCounters,
+    /// The topics and the definitions that the other process has.
+    sent_catalog: Mutex<Arc<Catalog>>,
+    sent_definitions: Mutex<Arc<Definitions>>,
     /// Signals the end of the link: its sender is dropped when the link closes.
     is_open: watch::Receiver<()>,
 }
@@ -83,17 +100,25 @@ impl ShardServer {
         link.send_descriptor(&self.counters.descriptor)?;
 
         let (open, is_open) = watch::channel(());
-        let session = Session { shard: self.shard.clone(), is_open };
+        let counters = ChangeCounters(self.counters.values);
+        let (sent_catalog, sent_definitions) = Default::default();
+        let session = Session { shard: self.shard.clone(), counters, sent_catalog, sent_definitions, is_open };
         link.serve("shard-reads", move |request, channel| ToShard::answer(request, &session, channel), || drop(open));
         Ok(())
     }
 }
 
 impl Session {
-    fn catalog(&self) -> (DynamicConfigs, TableTopics, Vec<(TopicId, Bytes)>) {
-        let catalog = self.shard.catalog();
-        let topics = catalog.topics().map(|topic| (topic.id, topic.encode())).collect();
-        (catalog.dynamic_configs().clone(), catalog.table_topics().clone(), topics)
+    fn catalog(&self) -> CatalogUpdate {
+        let mut sent = self.sent_catalog.lock();
+        let earlier = std::mem::replace(&mut *sent, self.shard.catalog());
+        CatalogUpdate::between(&earlier, &sent)
+    }
+
+    fn definitions(&self) -> DefinitionsUpdate {
+        let mut sent = self.sent_definitions.lock();
+        let earlier = std::mem::replace(&mut *sent, self.shard.definitions());
+        sent.update_for(&earlier)
     }
 
     fn watch_metadata(&self, mut stream: Stream<bool, ()>) -> io::Result<()> {
@@ -101,21 +126,29 @@ impl Session {
         let mut definitions = self.shard.watch_definitions();
         let mut erasures = self.shard.watch_erasures();
         let mut outdated = self.shard.watch_outdated();
+        let mut requests = self.shard.watch_sink_requests();
         loop {
             stream.send(&self.shard.is_outdated())?;
             self.wait(select(
                 select(pin!(access.changed()), pin!(outdated.changed())),
-                select(pin!(definitions.changed()), pin!(erasures.changed())),
+                select(pin!(definitions.changed()), select(pin!(erasures.changed()), pin!(requests.changed()))),
             ))?;
         }
     }
 
-    fn watch_topics(&self, mut stream: Stream<(), ()>) -> io::Result<()> {
+    /// Only this thread waits if the other process reads slowly. The next update then covers more entries.
+    fn feed(&self, mut stream: Stream<Update, ()>) -> io::Result<()> {
         let mut wake_ups = self.shard.wake_ups();
+        let mut sent = None;
         loop {
-            stream.send(&())?;
-            stream.receive()?;
+            let began = Instant::now();
+            wake_ups.mark_unchanged();
+            let update = Update::after(sent, &self.shard, self.counters);
+            sent = Some(update.steps.to());
+            stream.send(&update)?;
+
             self.wait(wake_ups.changed())?.map_err(io::Error::other)?;
+            std::thread::sleep(WAKE_INTERVAL_MIN.saturating_sub(began.elapsed()));
         }
     }
 

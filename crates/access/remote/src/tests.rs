@@ -3,14 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use daybook_command::{AppendBatch, CreateDefinition, DefinitionKind, DefinitionRefusal, ProposeError};
-use daybook_handle::{ShardClient, ShardHandle};
+use daybook_command::{
+    AppendBatch, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DeleteTopic,
+    ProposeError, SequenceValue, TrimPartition,
+};
+use daybook_handle::{Query, ShardClient, ShardConnection, ShardHandle};
 use daybook_net::ipc::Link;
 use daybook_record::{BatchBuilder, Compression};
+use daybook_state::apply::ChangeCounters;
 use daybook_test_shard::TestShard;
 use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicName};
 use tokio::sync::Mutex;
 
+use crate::feed::{Recent, Update};
 use crate::shared_barriers::SharedBarriers;
 use crate::{ShardServer, connect};
 
@@ -91,6 +96,76 @@ async fn only_writes_to_watched_topics_wake_the_client() {
     append(&shard, "input").await;
     assert!(wake_ups.has_changed().unwrap());
     changes.wait_for(|lsn| *lsn > before).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_feed_answers_a_current_reader_until_its_records_are_trimmed() {
+    let log = TestShard::start().await;
+    let shard = log.handle();
+    let counters = ChangeCounters(Vec::from_iter((0..ChangeCounters::COUNT).map(|_| AtomicU64::new(0))).leak());
+    shard.publish_changes(counters);
+    let partition = append(&shard, "input").await;
+    counters.watch_only(&[partition.topic]);
+
+    let before = shard.applied();
+    let mut recent = Recent::new(counters, Update::after(None, &shard, counters));
+    append(&shard, "input").await;
+    let queries = || {
+        [
+            Query::Cut(),
+            Query::CutsAfter(before, vec![partition.topic], 9),
+            Query::Batches(partition, Offset(1)..Offset(2)),
+        ]
+    };
+    assert!(queries().iter().all(|query| recent.answer(query).is_none()));
+
+    recent.add(Update::after(Some(before), &shard, counters));
+    for query in queries() {
+        assert_eq!(format!("{:?}", recent.answer(&query).unwrap()), format!("{:?}", shard.query(query)));
+    }
+
+    shard.propose(TrimPartition { partition, to: None }).await.unwrap().unwrap();
+    assert!(recent.answer(&queries()[2]).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copies_follow_deletions_and_share_what_is_unchanged() {
+    let log = TestShard::start().await;
+    let shard = log.handle();
+    let client = client_of(&shard);
+    let deleted = append(&shard, "replaced").await;
+    append(&shard, "kept").await;
+    shard.propose(table()).await.unwrap().unwrap();
+    shard.propose(CreateDefinition { name: "kept".to_owned(), ..table() }).await.unwrap().unwrap();
+    let catalog = client.catalog();
+    let definitions = client.definitions();
+    assert_eq!(client.cut(), shard.cut());
+
+    shard.propose(DeleteTopic { id: deleted.topic }).await.unwrap().unwrap();
+    append(&shard, "replaced").await;
+    let changes = vec![DefinitionChange::Move { name: "t".to_owned(), to: "a".to_owned() }];
+    shard.propose(ChangeDefinitions { expected: vec![], changes }).await.unwrap().unwrap();
+
+    assert_eq!(client.cut(), shard.cut());
+    assert!(client.catalog().topics().eq(shard.catalog().topics()));
+    assert_eq!(client.definitions(), shard.definitions());
+    assert!(Arc::ptr_eq(client.catalog().topic("kept").unwrap(), catalog.topic("kept").unwrap()));
+    assert!(Arc::ptr_eq(client.definitions().get("kept").unwrap(), definitions.get("kept").unwrap()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_is_not_a_change_of_the_definitions() {
+    let log = TestShard::start().await;
+    let client = client_of(&log.handle());
+    client.propose(table()).await.unwrap().answer.unwrap();
+    let before = client.definitions();
+
+    let value = Some(SequenceValue { value: 7, is_called: true });
+    let changes = vec![DefinitionChange::SetSequence { name: "t".to_owned(), column: "id".to_owned(), value }];
+    client.propose(ChangeDefinitions { expected: vec![], changes }).await.unwrap().answer.unwrap();
+
+    assert_eq!(client.sequences(before.get("t").unwrap().id).get("id"), value);
+    assert!(Arc::ptr_eq(&client.definitions(), &before));
 }
 
 #[tokio::test(flavor = "multi_thread")]

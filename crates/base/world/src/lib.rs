@@ -12,6 +12,7 @@
 //! - `priority.rs`: how scans yield to the log.
 //! - `descriptor_shares.rs`: how many file descriptors clients and caches may use.
 //! - `platform.rs`, `thread.rs`: system calls and detached threads.
+//! - `pool.rs`: threads for futures that may block.
 
 mod backoff;
 mod clock;
@@ -20,6 +21,7 @@ mod disk;
 mod durable_file;
 mod os_disk;
 mod platform;
+mod pool;
 mod priority;
 mod thread;
 
@@ -30,6 +32,7 @@ pub use disk::{Disk, DiskError, DiskFile, Verb, is_damage};
 pub use durable_file::{durable_copies, read_durable, repair_durable, write_durably};
 pub use os_disk::RealDisk;
 pub use platform::{CpuClock, Platform, ThreadUsage, platform, process_has_name};
+pub use pool::{Job, Pool};
 pub use priority::{
     mark_log_thread, observe_read, paced_scan, read_ahead, scan_file, scan_step, set_scan_cache_bytes,
     share_running_syncs,

@@ -168,7 +168,7 @@ pub enum SinkMode {
 
 /// One connection of a sink to the target of one table.
 #[async_trait]
-pub trait Target: Send {
+pub trait Target: Send + Sync {
     /// Makes the target refuse the writers of all lower epochs, and then returns the last committed position. Fails with
     /// [`TargetError::Fenced`] if a higher epoch has claimed it. An epoch is repeated only if it has written nothing.
     ///

@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use super::{COMMIT_INTERVAL_DEFAULT, Result};
 
 /// Like [`Target`]. Nothing is visible before a commit.
-pub(crate) trait BlockingTarget: Sized + Send + 'static {
+pub(crate) trait BlockingTarget: Sized + Send + Sync + 'static {
     /// Only reads.
     fn sign_in(spec: &TargetSpec, requests: &Requests) -> Result<()>;
     fn connect(spec: TargetSpec, requests: Requests) -> Result<Self>;

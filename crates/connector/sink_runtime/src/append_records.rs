@@ -16,7 +16,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::time::Duration;
 
 use arrow::array::BooleanArray;
 use arrow::compute::{concat_batches, filter_record_batch};
@@ -34,8 +33,6 @@ use crate::writer::{Connection, TargetWriter};
 
 /// A round ends with the chunk that reaches this size, as records or as rows.
 const ROUND_BYTES: usize = 4 * 1024 * 1024;
-/// How often an idle sink looks at its topic while other topics are written.
-const TOPIC_INTERVAL: Duration = Duration::from_millis(10);
 const ERASED: &str = "an erasure in its topic has removed the data and the reason; retry the row to see them again";
 
 struct Appends {
@@ -55,6 +52,7 @@ pub(crate) async fn run(
     query: Option<Box<RecordQuery>>,
 ) -> Result<Infallible, Fault> {
     let shard = connection.log.shard.clone();
+    let input = connection.environment.views.watch_topic(topic);
     let mut writer = TargetWriter::resume_appends(connection, topic).await?;
     if let Some(query) = &query {
         writer.parking.retry_where(|parked| is_skipped_record(parked, topic, query));
@@ -88,7 +86,7 @@ pub(crate) async fn run(
         } else if has_read || sink.writer.is_awaited() && sink.has_reached(&cut) {
             sink.writer.pace().await;
         } else {
-            sink.writer.idle(changed(&sink.shard, topic, cut.lsn)).await?;
+            sink.writer.idle(input.changed_after(cut.lsn)).await?;
         }
     }
 }
@@ -100,16 +98,6 @@ fn is_skipped_record(parked: &Parked, topic: TopicId, query: &RecordQuery) -> bo
         let partition = PartitionId { topic, index: partition };
         ordinal == WHOLE_RECORD && parked.shown == position_text(partition, offset) && query.skips(partition, offset)
     })
-}
-
-async fn changed(shard: &ShardClient, topic: TopicId, mut lsn: Lsn) {
-    loop {
-        shard.wait_applied(lsn.next()).await;
-        if shard.may_have_changed(topic, std::mem::replace(&mut lsn, shard.applied())) {
-            return;
-        }
-        tokio::time::sleep(TOPIC_INTERVAL).await;
-    }
 }
 
 impl Appends {

@@ -42,14 +42,13 @@ use crate::runner::{Environment, connect};
 use crate::upserts::VerifyRequest;
 use crate::{event_target, topic_target};
 
-/// A caller that has waited this long asks the sink for a commit. Without that, a sink does not store a new position
-/// for entries that do not change its input.
-const FLUSH_DELAY: Duration = Duration::from_millis(25);
+/// The longest pause between two looks at the position of a sink.
+const WAIT_INTERVAL_MAX: Duration = Duration::from_millis(25);
 /// How long a statement waits for a target, and how much longer for each table.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const TABLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The least time between two looks at the position.
-const WAIT_INTERVAL: Duration = Duration::from_millis(2);
+/// A caller that has waited for less time looks at the position after each entry.
+const EAGER_WAIT_MAX: Duration = Duration::from_millis(16);
 const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const NO_HOLDER: &str = "no member runs it; start one that has its label and its input, or change its option members";
 
@@ -67,12 +66,12 @@ impl Sinks {
         policy: ConnectorPolicy,
         scratch: PathBuf,
         kinds: Option<&'static [TargetKind]>,
-    ) -> Self {
+    ) -> std::io::Result<Self> {
         let environment = Environment { shard: shard.clone(), views, sources, policy, scratch, kinds };
-        let supervisor = Supervisor::start(shard, environment, Handle::current());
+        let supervisor = Supervisor::start(shard, environment, Handle::current())?;
         tokio::spawn(report_lags(Arc::downgrade(&supervisor)));
         tokio::spawn(check_abilities(Arc::downgrade(&supervisor)));
-        Self(supervisor)
+        Ok(Self(supervisor))
     }
 
     /// Stops all sinks. What they have not committed is sent again at the next start.
@@ -375,13 +374,16 @@ impl SinkControl for Sinks {
                 return Ok(());
             }
 
-            // A request that fails during a change of the leader is repeated.
-            if stored.flush_requested < lsn && started.elapsed() >= FLUSH_DELAY {
+            // Without a request, a sink stores no new position for entries that do not change its input. A request that
+            // fails during a change of the leader is repeated.
+            if stored.flush_requested < lsn {
                 let _ = log.update(SinkChange::Flush).await;
             }
             // The pause grows with the wait. Only a new entry of the log can change the stored position.
-            sleep((started.elapsed() / 16).clamp(WAIT_INTERVAL, FLUSH_DELAY)).await;
-            let _ = timeout(FLUSH_DELAY, self.shard().wait_applied(applied.next())).await;
+            if started.elapsed() > EAGER_WAIT_MAX {
+                sleep((started.elapsed() / 16).min(WAIT_INTERVAL_MAX)).await;
+            }
+            let _ = timeout(WAIT_INTERVAL_MAX, self.shard().wait_applied(applied.next())).await;
         }
     }
 }

@@ -104,6 +104,8 @@ pub(crate) struct Runner {
 impl Connectors for Environment {
     type Api = mpsc::Sender<VerifyRequest>;
     type Runner = Runner;
+    const THREAD_NAME: &'static str = "sink";
+    const STACK_BYTES: usize = daybook_view::STACK_BYTES;
 
     fn runs(&self, stored: &Definition) -> bool {
         self.sink_of(stored).is_some()

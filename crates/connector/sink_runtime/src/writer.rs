@@ -28,6 +28,7 @@
 //! out.
 
 mod check_target;
+mod pace;
 mod resume;
 mod resume_batches;
 
@@ -43,14 +44,15 @@ use daybook_connector_api::sink::{
     WriteVersion,
 };
 use daybook_connector_statements::sink::{SinkOptions, SinkState};
-use daybook_handle::Definitions;
+use daybook_handle::{Definitions, SinkRequest};
 use daybook_types::{Lsn, Offset, TopicId};
 use daybook_view::RowKeys;
 use daybook_view::erasure::FollowUps;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 pub(crate) use self::check_target::CheckSchedule;
+use self::pace::Pace;
 use crate::fault::{Fault, check_owner_rights};
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{DeliveryProgress, SinkLog, to_json};
@@ -59,10 +61,11 @@ use crate::runner::Environment;
 use crate::stopped_tables::Omitted;
 use crate::table_progress::{LoadState, StoredTables};
 
-/// The least time between the starts of two rounds. It limits the entries that a sink adds to the log.
-const ROUND_MIN: Duration = Duration::from_millis(10);
-/// How often an idle sink looks for requests while other entries are written.
-const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+/// A busy sink confirms its commits at least this often.
+const CONFIRM_INTERVAL_MS: i64 = 50;
+/// How often a run whose definitions have changed looks at them again.
+const OUTDATED_INTERVAL: Duration = Duration::from_millis(50);
+/// How often an idle sink checks its target, and looks for erasures and for rows to retry.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection to a target that this member has claimed, so that the target refuses all earlier writers.
@@ -118,8 +121,9 @@ pub(crate) struct TargetWriter {
     saved: DeliveryProgress,
     version: WriteVersion,
     uncommitted: Option<Uncommitted>,
-    requests: Requests,
-    round_started: Instant,
+    /// What users have requested through the log: an early commit, and retries or skips of parked rows.
+    requests: SinkRequest,
+    pace: Pace,
     checked_idle: Instant,
     /// The definitions that were last found to have the versions of this run.
     checked_definitions: Option<Arc<Definitions>>,
@@ -143,14 +147,6 @@ struct Uncommitted {
     loads: BTreeMap<usize, LoadState>,
 }
 
-/// What users have requested through the log, as of the LSN `seen`: an early commit, and retries or skips of parked
-/// rows.
-struct Requests {
-    seen: Lsn,
-    flush: Lsn,
-    parked_edited: Lsn,
-}
-
 impl TargetWriter {
     /// Reads from the log what users have requested: an early commit, or changes to parked rows. Call this after
     /// choosing the LSN of a round, so that the round includes all retries that were requested before it.
@@ -158,17 +154,12 @@ impl TargetWriter {
         self.check_owner_rights()?;
         self.parking.end_pauses(std::time::Instant::now());
 
-        let log = &self.connection.log;
-        let applied = log.shard.applied();
-        if std::mem::replace(&mut self.requests.seen, applied) == applied {
-            return Ok(());
-        }
-
-        let stored = log.stored();
-        self.requests.flush = stored.flush_requested;
+        let request = self.pace.request();
+        self.requests.flush = self.requests.flush.max(request.flush);
         // A user has edited the parked rows in the log. Store this writer's own changes first, because the reload
         // replaces all that is in memory.
-        if std::mem::replace(&mut self.requests.parked_edited, stored.parked_edited) != stored.parked_edited {
+        if request.parked_edited > self.requests.parked_edited {
+            self.requests.parked_edited = request.parked_edited;
             self.commit().await?;
             self.save().await?;
             self.parking = Parking::restore(self.connection.log.shard.parked_rows(self.connection.log.name.clone()))?;
@@ -431,7 +422,7 @@ impl TargetWriter {
         // announcement. It counts as busy if it has read input, has committed writes since the last save, and that save
         // is recent.
         let has_written = self.saved.last_commit().is_some_and(|saved| saved.version != self.position.version);
-        let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < REQUEST_INTERVAL.as_millis() as i64;
+        let is_recent = self.progress.committed_at.0 - self.saved.committed_at.0 < CONFIRM_INTERVAL_MS;
         if is_requested || !has_read || !has_written || !is_recent {
             self.save().await?;
         }
@@ -533,7 +524,7 @@ impl TargetWriter {
             }
             // Check again instead of waiting forever. If a new table is dropped before the supervisor has seen it, the
             // definitions match again, and no one ends this run.
-            sleep(REQUEST_INTERVAL).await;
+            sleep(OUTDATED_INTERVAL).await;
         }
     }
 
@@ -581,12 +572,11 @@ impl TargetWriter {
 
     /// Lets changes collect before the next round, for longer if the target commits rarely.
     pub async fn pace(&mut self) {
-        let round = (self.connection.target.commit_interval() / 100).clamp(ROUND_MIN, IDLE_INTERVAL / 4);
-        sleep_until(self.round_started + round).await;
-        self.round_started = Instant::now();
+        self.pace.after_busy_round(self.requests).await;
+        self.note_flush_request();
     }
 
-    /// Waits for `input`, for a possible request, or until a commit is due.
+    /// Waits for `input`, for a request, or until a commit is due.
     pub async fn idle(&mut self, input: impl Future) -> Result<(), Fault> {
         if self.uncommitted.is_none() && self.checked_idle.elapsed() >= IDLE_INTERVAL {
             self.connection.target.check_idle().await?;
@@ -594,17 +584,15 @@ impl TargetWriter {
             self.checked_idle = Instant::now();
         }
 
-        let request = async {
-            sleep(REQUEST_INTERVAL).await;
-            self.connection.log.shard.wait_applied(self.requests.seen.next()).await;
-        };
-        tokio::select! {
-            _ = input => {}
-            () = request => {}
-            () = sleep_until(self.commit_time().unwrap_or(self.checked_idle + IDLE_INTERVAL)) => {}
-        }
-        self.pace().await;
+        let until = self.commit_time().unwrap_or(self.checked_idle + IDLE_INTERVAL);
+        self.pace.after_idle_round(self.requests, timeout_at(until, input)).await;
+        self.note_flush_request();
         Ok(())
+    }
+
+    /// A round must know of such a request before it chooses its LSN.
+    fn note_flush_request(&mut self) {
+        self.requests.flush = self.requests.flush.max(self.pace.request().flush);
     }
 
     fn commit_time(&self) -> Option<Instant> {

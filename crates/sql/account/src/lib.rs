@@ -12,6 +12,7 @@
 //! - `allocator`, `counters`: how memory is counted.
 //! - `threads`: which account each thread works for.
 //! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
+//! - `quiet`: how that thread and others sleep while there is no work.
 //! - `wait_timer`: how long a statement waits for its inputs.
 //! - `step_memory`: how a step of a view fails before the memory of the process is exhausted.
 //! - `fatal`: ending the process with a log line that names the cause.
@@ -24,6 +25,7 @@ mod allowance;
 mod counters;
 mod fatal;
 mod monitor;
+mod quiet;
 mod step_memory;
 mod system;
 mod temporary_files;
@@ -40,6 +42,7 @@ use std::time::Duration;
 
 pub use account::{Account, Interruption, Owner, for_all_users, inherit};
 pub use allocator::CountingAllocator;
+pub use quiet::wait_while_quiet;
 pub use step_memory::{reserve_for_step, run_step};
 pub use temporary_files::{TemporaryFile, TemporaryFiles};
 pub use threads::current_interruption;

@@ -16,22 +16,34 @@ use daybook_world::{CpuClock, platform};
 
 use crate::fatal::{self, Cause, Fault};
 use crate::threads::{self, Call};
-use crate::{Interruption, Owner, ProcessLimits, counters};
+use crate::{Interruption, Owner, ProcessLimits, counters, quiet};
 
 const INTERVAL: Duration = Duration::from_millis(20);
+/// The process is quiet after this many samples without work.
+const EMPTY_SAMPLES_MAX: u32 = 5;
 /// Smaller statements continue during a shortage, so that an administrator can find and remove its cause.
 const LARGE_STATEMENT_BYTES_MIN: usize = 8 << 20;
 /// If a user has no processor time left, each piece of its work may still use this much. So its cheap subscriptions continue.
 const EXCESS_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(limits: &ProcessLimits) {
+    let mut empty_samples = 0;
     loop {
+        if empty_samples >= EMPTY_SAMPLES_MAX {
+            empty_samples = 0;
+            quiet::begin();
+        }
+        while quiet::is_quiet() {
+            quiet::wait_while_quiet();
+        }
+
         std::thread::sleep(INTERVAL);
         interrupt_largest_statements(limits.process_bytes_max);
-
+        empty_samples += 1;
         for thread in threads::all() {
             let mut calls = thread.calls.lock();
             if let Some((innermost, outer)) = calls.split_last_mut() {
+                empty_samples = 0;
                 charge_processor_time(innermost, thread.clock);
                 outer.iter_mut().for_each(|call| call.cpu_sampled = None);
             }

@@ -80,6 +80,7 @@ impl Scope {
             cpu_used: Duration::ZERO,
         };
         THIS_THREAD.with(|thread| thread.0.calls.lock().push(call));
+        crate::quiet::end();
         Self { outer: counters::switch_to(account.0.id) }
     }
 }

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use crate::CatalogItem;
 use crate::attributes::Attributes;
+use crate::dependencies::Users;
 use crate::sink_tables::SinksByTable;
 
 /// The typed definitions by name. It dereferences to the stored ones, which answer the questions about names.
@@ -28,8 +29,9 @@ pub struct SqlCatalog {
     stored: Arc<Definitions>,
     /// One for each of `stored`.
     items: BTreeMap<String, Arc<CatalogItem>>,
-    /// Computed when it is first needed.
+    /// These two are computed when they are first needed.
     pub(crate) sinks_by_table: OnceLock<Arc<SinksByTable>>,
+    pub(crate) users: OnceLock<Arc<Users>>,
 }
 
 /// Follows the definitions of a shard. Clones are cheap, and share what was parsed.
@@ -72,13 +74,14 @@ impl SqlCatalog {
     /// The catalog of `stored`. It shares the items that are the same in this one.
     #[must_use]
     pub fn followed_by(&self, stored: Arc<Definitions>) -> Self {
-        let items = stored.all().map(|each| (each.name.clone(), self.item_in(&stored, each))).collect();
-        Self { stored, items, sinks_by_table: OnceLock::new() }
+        let mut next = self.clone();
+        next.follow(stored);
+        next
     }
 
     /// This catalog with the temporary definitions of a session. They follow the inputs that other sessions have renamed.
     pub fn with_temporary(&self, temporary: &[Arc<CatalogItem>]) -> Self {
-        let mut merged = self.clone();
+        let mut merged = Self { users: OnceLock::new(), ..self.clone() };
         for item in temporary {
             let mut definition = item.stored().clone();
             for (used, dependency) in definition.uses.iter_mut().zip(&definition.dependencies) {
@@ -126,12 +129,8 @@ impl SqlCatalog {
 
     /// The item for exactly this version of a definition, which need not be the one in the catalog.
     pub fn item_of(&self, definition: &Definition) -> Arc<CatalogItem> {
-        self.item_in(&self.stored, definition)
-    }
-
-    fn item_in(&self, stored: &Definitions, definition: &Definition) -> Arc<CatalogItem> {
         let known = self.get(&definition.name).filter(|known| known.stored() == definition);
-        known.map_or_else(|| Arc::new(CatalogItem::among(stored, definition.clone())), Arc::clone)
+        known.map_or_else(|| Arc::new(CatalogItem::among(&self.stored, definition.clone())), Arc::clone)
     }
 
     /// All definitions, in ascending order of their names.
@@ -158,11 +157,6 @@ impl SqlCatalog {
     pub fn connection(&self, name: &str) -> Result<&Arc<CatalogItem>, SqlError> {
         let found = self.get(&connection_name(name)).filter(|found| found.kind == DefinitionKind::Connection);
         found.ok_or_else(|| unknown_connection(name))
-    }
-
-    /// The definitions that depend directly on `name`.
-    pub fn users<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<CatalogItem>> {
-        self.all().filter(move |item| item.uses.iter().any(|used| used == name))
     }
 
     /// All definitions, each after those that it uses.
@@ -195,30 +189,31 @@ impl SqlCatalog {
     }
 
     /// Makes a change in this copy, as the log would when it applies the entry `lsn`. Returns the names that it has
-    /// freed.
+    /// freed. A change that alters no definition leaves the same shared value.
     pub fn change(
-        &mut self,
+        self: &mut Arc<Self>,
         change: &DefinitionChange,
         lsn: Lsn,
         time: TimestampMs,
     ) -> Result<Vec<String>, DefinitionRefusal> {
-        let freed = Arc::make_mut(&mut self.stored).change(change, lsn, time)?;
-        self.sinks_by_table.take();
-
-        // These can also change the definitions that depend on a name.
-        use DefinitionChange::{Create, Move};
-        if matches!(change, Create(_) | Move { .. }) {
-            *self = self.followed_by(Arc::clone(&self.stored));
-            return Ok(freed);
-        }
-
-        for name in &freed {
-            self.items.remove(name);
-        }
-        if let Some(item) = self.stored.get(change.name()).map(|changed| self.item_of(changed)) {
-            self.items.insert(change.name().clone(), item);
+        let mut stored = Arc::clone(&self.stored);
+        let freed = stored.change(change, lsn, time)?;
+        if !Arc::ptr_eq(&stored, &self.stored) {
+            Arc::make_mut(self).follow(stored);
         }
         Ok(freed)
+    }
+
+    fn follow(&mut self, stored: Arc<Definitions>) {
+        for name in self.stored.differences(&stored) {
+            match stored.get(name).map(|new| Arc::new(CatalogItem::among(&stored, Definition::clone(new)))) {
+                Some(item) => self.items.insert(name.clone(), item),
+                None => self.items.remove(name),
+            };
+        }
+        self.stored = stored;
+        self.sinks_by_table.take();
+        self.users.take();
     }
 }
 

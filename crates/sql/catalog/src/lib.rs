@@ -31,6 +31,7 @@ mod completeness;
 mod conversion;
 mod default_collation;
 mod defaults;
+mod dependencies;
 mod enums;
 mod indexes;
 mod input_topics;

@@ -169,6 +169,14 @@ pub struct KeyVersion {
     pub record: Option<Record>,
 }
 
+/// What a lookup needs of the records that it finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wanted {
+    /// Their partitions, offsets and timestamps. The records have no values.
+    Positions,
+    Records,
+}
+
 /// The stored records of some keys, as [`LastRecords::find`] returns them.
 #[derive(Debug)]
 pub struct FoundKeys {
@@ -320,11 +328,14 @@ impl LastRecords {
     }
 
     /// Looks up the keys that records with these `keys` would change.
-    pub fn find(&mut self, keys: &[Bytes]) -> Result<FoundKeys, RelationError> {
+    pub fn find(&mut self, keys: &[Bytes], wanted: Wanted) -> Result<FoundKeys, RelationError> {
         let partition = self.partition(PartitionIndex(0));
         let mut found = Vec::with_capacity(keys.len());
         for key in self.stored_decoder.identities(keys, partition)? {
-            let mut of_key = self.read_key(key[..].into())?;
+            let mut of_key = self.read_versions(key[..].into())?;
+            if wanted == Wanted::Positions {
+                of_key.versions.iter_mut().flat_map(|(_, records)| records).for_each(KeyRecords::remove_values);
+            }
             of_key.versions.extend(self.hashed_deletions(&key)?.into_iter().map(|deletion| (deletion, None)));
             found.push(of_key);
         }
@@ -573,7 +584,7 @@ impl RecordBatchChanges {
 
 impl FoundKeys {
     /// For each key, its last record in each partition. The last of them determines the row.
-    pub fn into_versions(self) -> Vec<Vec<KeyVersion>> {
+    pub fn into_versions(self) -> Vec<Arc<[KeyVersion]>> {
         let convert = |(version, records): (RowVersion, Option<KeyRecords>)| KeyVersion {
             partition: PartitionIndex(version.partition),
             offset: Offset(version.offset),

@@ -76,7 +76,7 @@ pub use events::{HiddenEvents, StreamEvent, StreamReader};
 pub use infer::Inferred;
 pub use last_records::{
     CommittedRows, DeletionCursor, FormerKey, FoundKeys, KeyVersion, KeysOfRows, LastRecords, RecordBatchChanges,
-    RecordsByPartition, RecordsWithoutRows,
+    RecordsByPartition, RecordsWithoutRows, Wanted,
 };
 pub use parse::{CreateTable, OnCommit, UniqueConstraint, read_default};
 pub use record_encoder::{RecordEncoder, refuse_validating_topic, schema_text};

@@ -49,7 +49,7 @@ pub use reads::Reads;
 pub use removals::OwnChanges;
 pub use replace_rows::RowReplacement;
 pub use reservation::Reservation;
-pub use stored_keys::{StoredKeys, TABLE_IS_BEHIND, first_misplaced, keys_of_rows};
+pub use stored_keys::{KeyLookup, LastLookup, StoredKeys, TABLE_IS_BEHIND, first_misplaced, keys_of_rows};
 pub use table::{Encoded, WritableTable};
 pub use temporary::{TemporaryRows, TemporarySavepoint};
 pub use unique::{ExistingValues, UniqueKey};

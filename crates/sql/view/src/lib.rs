@@ -61,6 +61,7 @@ mod store;
 mod switch;
 mod types;
 
+pub use daybook_query::STACK_BYTES;
 pub use daybook_sql_catalog::SqlCatalog;
 pub use history::{Change, Shortened, ShortenedBy};
 pub use read::cost::CostPart;
@@ -82,6 +83,7 @@ pub use relation::changelog::{
 };
 pub use relation::selection::RowSelection;
 pub use resources::log_chunks::LogChunks;
+pub use resources::wake_ups::TopicWatch;
 pub use set::check::{Checked, Checker};
 pub use set::cycles::{refuse_cycle, refuse_new_cycles};
 pub use set::draft::{Draft, DraftError, Replacement, table_option_change};

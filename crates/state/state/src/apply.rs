@@ -76,6 +76,6 @@ pub use kinds::members::MEMBERS_KEY;
 pub use lost_epochs::LostEpochs;
 pub use restore_error::RestoreError;
 pub use state::ShardState;
-pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps};
+pub use steps::{Cuts, STEPS_MAX, StepChanges, Steps, StepsUpdate};
 pub use timelines::NewTimeline;
 pub use watermarks::Watermarks;

@@ -21,10 +21,10 @@ mod stored;
 
 pub use complete_topics::CompleteTopics;
 pub use daybook_command::DefinitionKind;
-pub use definitions::{DEFINITIONS_MAX, Definitions};
+pub use definitions::{DEFINITIONS_MAX, Definitions, DefinitionsUpdate};
 pub use lease::StoredLease;
 pub use sequences::{Sequences, SequencesOfDefinition};
-pub use sink_progress::{SinkProgress, StoredParkedRow, StoredSink};
+pub use sink_progress::{SinkProgress, SinkRequest, SinkRequests, StoredParkedRow, StoredSink};
 pub use source_progress::{SourceProgress, StoredSource};
 pub use stored::{
     Definition, Dependency, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SKIPPED_RECORDS_KEY, SQL_ONLY_TOPIC_KEY,

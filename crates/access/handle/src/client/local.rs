@@ -14,7 +14,7 @@ use std::sync::Arc;
 use daybook_catalog::{Catalog, MemberRoles};
 use daybook_command::{Acknowledged, CheckAdvisoryLocks, CheckLease, Command, Outcome, ProposeError, Stage};
 use daybook_state::access::AccessState;
-use daybook_state::definition::Definitions;
+use daybook_state::definition::{Definitions, SinkRequests};
 use daybook_types::{Lsn, ShardId};
 use tokio::sync::watch;
 
@@ -53,6 +53,10 @@ impl ShardConnection for ShardHandle {
 
     fn watch_erasures(&self) -> watch::Receiver<Arc<Erasures>> {
         self.watch_erasures()
+    }
+
+    fn watch_sink_requests(&self) -> watch::Receiver<Arc<SinkRequests>> {
+        self.derived.sink_requests()
     }
 
     fn applied(&self) -> Lsn {

@@ -148,7 +148,7 @@ async fn serve(
     let policy = connector_policy(settings);
     let scratch = settings.data.join(SINKS_DIR);
     let kinds = settings.node.run_sinks.then_some(crate::connector_settings::TARGET_KINDS);
-    let outputs = Sinks::start(shard.clone(), views.clone(), Some(node.clone()), policy, scratch, kinds);
+    let outputs = Sinks::start(shard.clone(), views.clone(), Some(node.clone()), policy, scratch, kinds)?;
     let sinks = settings.node.run_sinks.then(|| outputs.clone());
     let control =
         sinks.clone().map(|local| Arc::new(MemberSinks { local, shard: shard.clone(), node: node.clone() }) as _);
@@ -261,6 +261,7 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
             if sent_offsets.as_ref() != Some(&stored) && link.call(ToNode::stored_offsets(stored.clone())).is_ok() {
                 sent_offsets = Some(stored);
             }
+            daybook_account::wait_while_quiet();
             std::thread::sleep(pause);
         }
     })
@@ -271,6 +272,7 @@ fn report_views(views: Views, link: Arc<Link>) -> io::Result<()> {
 fn keep_awake(runtime: Handle, heartbeat: &'static AtomicU64) -> io::Result<()> {
     spawn_detached("sql-awake", move || {
         loop {
+            daybook_account::wait_while_quiet();
             std::thread::sleep(WAKE_INTERVAL);
             runtime.spawn(async move { heartbeat.fetch_add(1, Ordering::Relaxed) });
         }

@@ -16,7 +16,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -29,15 +29,18 @@ use super::memory_limit;
 use super::messages::Start;
 use super::node_services::{NodeServices, ToNode};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Reading the memory of the child costs much more than the other checks. The child also limits its memory itself.
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the memory of a working child is read. The child also limits its memory itself.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval after a check that has found no heartbeat. An idle child has one in a second.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval for a child that is ending.
+const END_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Limits the work and the log lines of a process that fails at every start.
 const START_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// A child that needs longer is killed. Its views then continue from their previous checkpoints.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// 30 seconds. Checks are counted instead of time, so that a pause of both processes does not count.
-const SILENT_CHECKS_MAX: u32 = 1500;
+/// The intervals of the checks are added up instead of the time, so that a pause of both processes does not count.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// A browser repeats a failed subscription, and so does an attacker. Either would end each new process at once.
 const USER_SUSPENSION: Duration = Duration::from_secs(60 * 60);
 
@@ -66,6 +69,13 @@ impl Supervisor {
     /// Blocks until the node stops. The kernel kills the child if this thread ends first.
     pub fn run(mut self) {
         let restarts = metrics::counter!("daybook_sql_process_restarts_total");
+        let mut stopped = self.stopped.clone();
+        let this_thread = thread::current();
+        self.services.runtime.spawn(async move {
+            drop(stopped.wait_for(|stopped| *stopped).await);
+            this_thread.unpark();
+        });
+
         let mut failed_views = BTreeSet::new();
         while !self.is_stopping() {
             let began = Instant::now();
@@ -140,26 +150,36 @@ impl Supervisor {
         let services = Arc::clone(&self.services);
         let served = Arc::clone(&link);
         let answer = move |request, channel| ToNode::answer(request, &services, channel);
-        daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, || {}))?;
+        let is_closed = Arc::new(AtomicBool::new(false));
+        let closed = {
+            let is_closed = Arc::clone(&is_closed);
+            let this_thread = thread::current();
+            move || {
+                is_closed.store(true, Ordering::Relaxed);
+                this_thread.unpark();
+            }
+        };
+        daybook_world::spawn_detached("sql-node", move || served.serve("sql-node", answer, closed))?;
         self.current.send_replace(Some(Arc::clone(&link)));
 
         let mut stopping_since = None;
-        let mut silent_checks = 0;
-        let mut memory_checked = Instant::now();
+        let mut silence = Duration::ZERO;
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
             }
-            if memory_checked.elapsed() >= MEMORY_CHECK_INTERVAL {
-                memory_checked = Instant::now();
-                if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
-                    return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
-                }
+            if memory_limit::is_exceeded(child.id(), self.start.memory_bytes_max) {
+                return Err(io::Error::other("its resident memory exceeded sql.process_memory_bytes_max"));
             }
 
             let is_silent = self.counters.values[HEARTBEAT].swap(0, Ordering::Relaxed) == 0;
-            silent_checks = if is_silent { silent_checks + 1 } else { 0 };
-            if silent_checks > SILENT_CHECKS_MAX {
+            let interval = match (is_closed.load(Ordering::Relaxed), is_silent) {
+                (true, _) => END_CHECK_INTERVAL,
+                (false, true) => IDLE_CHECK_INTERVAL,
+                (false, false) => CHECK_INTERVAL,
+            };
+            silence = if is_silent { silence + interval } else { Duration::ZERO };
+            if silence > SILENCE_MAX {
                 return Err(io::Error::other("it did not respond for 30 seconds"));
             }
 
@@ -169,7 +189,7 @@ impl Supervisor {
                     stopping_since = Some(Instant::now());
                 }
                 Some(since) if since.elapsed() > STOP_TIMEOUT => return Err(io::ErrorKind::TimedOut.into()),
-                _ => thread::sleep(CHECK_INTERVAL),
+                _ => thread::park_timeout(interval),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Starts and stops the sources or the sinks of this node as their definitions change.
 //!
 //! A connector must run on one member at a time: the one that holds its *lease*. The [`Supervisor`] watches the
-//! definitions and the leases, and gives each connector whose lease it holds a *run* on a thread of its own. It cancels
+//! definitions and the leases, and gives each connector whose lease it holds a *run* in a pool of threads. It cancels
 //! that run when the lease ends, or when the connector or one of its inputs is altered, and starts a new one if it
 //! still has the lease. Sources and sinks each implement [`Connectors`] to say what a run does.
 //!
@@ -12,12 +12,13 @@
 //! The `LeaseKeeper` takes and renews leases whenever it is polled.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use daybook_handle::{Definition, DefinitionId, Definitions, HeldLease, LeaseKeeper, ShardClient};
 use daybook_types::Lsn;
+use daybook_world::Pool;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -36,6 +37,9 @@ pub trait Connectors: Send + Sync + 'static {
     /// What statements use to reach a run.
     type Api: Clone + Send;
     type Runner: Send + 'static;
+    /// The name of the threads of the runs, and the size of their stacks.
+    const THREAD_NAME: &'static str;
+    const STACK_BYTES: usize;
 
     /// Whether the definition is one of these connectors.
     fn runs(&self, stored: &Definition) -> bool;
@@ -81,8 +85,9 @@ pub trait Connectors: Send + Sync + 'static {
         versions: &DefinitionVersions,
     ) -> Option<(Self::Api, Self::Runner)>;
 
-    /// Runs one connector. It has its own thread, so it may block. It can be cancelled wherever it awaits.
-    fn run(runner: Self::Runner) -> impl Future<Output = ()>;
+    /// Runs one connector. It may block, because the others then get further threads. It can be cancelled wherever it
+    /// awaits.
+    fn run(runner: Self::Runner) -> impl Future<Output = ()> + Send;
 
     /// Removes the local files of dropped definitions. It is called on every member.
     fn clean_up(&self, _definitions: &Definitions) {}
@@ -94,6 +99,7 @@ pub struct Supervisor<C: Connectors> {
     pub environment: Arc<C>,
     shard: ShardClient,
     runtime: Handle,
+    pool: Pool,
     runs: Mutex<Runs<C::Api>>,
 }
 
@@ -120,7 +126,8 @@ struct Run<Api> {
 }
 
 impl<C: Connectors> Supervisor<C> {
-    pub fn start(shard: ShardClient, environment: C, runtime: Handle) -> Arc<Self> {
+    pub fn start(shard: ShardClient, environment: C, runtime: Handle) -> io::Result<Arc<Self>> {
+        let pool = Pool::start(C::THREAD_NAME, C::STACK_BYTES)?;
         let mut definitions = shard.watch_definitions();
         let keeper = LeaseKeeper::new(shard.clone(), runtime.clone());
         let runs = Mutex::new(Runs {
@@ -130,7 +137,7 @@ impl<C: Connectors> Supervisor<C> {
             keeper,
             is_closed: false,
         });
-        let supervisor = Arc::new(Self { environment: Arc::new(environment), shard, runtime, runs });
+        let supervisor = Arc::new(Self { environment: Arc::new(environment), shard, runtime, pool, runs });
 
         let weak = Arc::downgrade(&supervisor);
         supervisor.runtime.spawn(async move {
@@ -142,7 +149,17 @@ impl<C: Connectors> Supervisor<C> {
                 }
             }
         });
-        supervisor
+        Ok(supervisor)
+    }
+
+    /// Runs `work` beside the connectors. It may block, and can use the timers and the sockets of the runtime.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let runtime = self.runtime.clone();
+        let mut work = Box::pin(work);
+        self.pool.spawn(std::future::poll_fn(move |context| {
+            let _entered = runtime.enter();
+            work.as_mut().poll(context)
+        }));
     }
 
     /// Returns the handle of a running connector, or `None` if the current definition does not run on this node.
@@ -216,14 +233,14 @@ impl<C: Connectors> Supervisor<C> {
                 .iter()
                 .filter(|(name, run)| **name == stored.name || run.id == stored.id || has_target(run));
             let previous = previous.map(|(_, run)| run.ended.clone()).collect();
-            if let Some(run) = self.spawn(stored, lease, &definitions, previous) {
+            if let Some(run) = self.start_run(stored, lease, &definitions, previous) {
                 runs.by_name.insert(stored.name.clone(), Run { target, ..run });
             }
         }
         has_any
     }
 
-    fn spawn(
+    fn start_run(
         &self,
         stored: &Definition,
         lease: &HeldLease,
@@ -235,15 +252,13 @@ impl<C: Connectors> Supervisor<C> {
         let (stop, stopped) = oneshot::channel();
         let (running, ended) = watch::channel(());
 
-        self.runtime.spawn_blocking(move || {
-            crate::lifecycle::block_on(async {
-                all_ended(previous).await;
-                tokio::select! {
-                    biased;
-                    _ = stopped => {}
-                    () = Box::pin(C::run(runner)) => {}
-                }
-            });
+        self.spawn(async move {
+            all_ended(previous).await;
+            tokio::select! {
+                biased;
+                _ = stopped => {}
+                () = Box::pin(C::run(runner)) => {}
+            }
             drop(running);
         });
         Some(Run { id: stored.id, lease: lease.clone(), versions, target: None, api, stop: Some(stop), ended })

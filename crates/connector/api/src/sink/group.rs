@@ -23,7 +23,7 @@ use crate::sink::{
 /// `table` is an index into the specs with which the group was connected. A method without a description does for that
 /// table what the same method of [`crate::sink::Target`] does.
 #[async_trait]
-pub trait TargetGroup: Send {
+pub trait TargetGroup: Send + Sync {
     /// Claims all tables, and returns the last committed position of each.
     async fn claim(&mut self, epoch: Epoch) -> Result<Vec<Option<SinkPosition>>, TargetError>;
 

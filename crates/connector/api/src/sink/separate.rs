@@ -37,7 +37,7 @@ pub struct SeparateTargets {
     tables: Vec<TableTarget>,
     next_idle_table: usize,
     notices: Vec<String>,
-    end_transaction: Option<Box<dyn Fn() -> Call<'static, ()> + Send>>,
+    end_transaction: Option<Box<dyn Fn() -> Call<'static, ()> + Send + Sync>>,
 }
 
 struct TableTarget {
@@ -78,7 +78,7 @@ impl SeparateTargets {
 
     /// Makes all tables commit together. The `commit` of each target must only add its position to a shared
     /// transaction, which `end` then commits.
-    pub fn with_transaction(self, end: impl Fn() -> Call<'static, ()> + Send + 'static) -> Self {
+    pub fn with_transaction(self, end: impl Fn() -> Call<'static, ()> + Send + Sync + 'static) -> Self {
         Self { end_transaction: Some(Box::new(end)), ..self }
     }
 

@@ -112,6 +112,8 @@ impl Environment {
 impl Connectors for Environment {
     type Api = Arc<SourceContext>;
     type Runner = Runner;
+    const THREAD_NAME: &'static str = "source";
+    const STACK_BYTES: usize = 8 * 1024 * 1024;
 
     fn runs(&self, stored: &Definition) -> bool {
         stored.kind == DefinitionKind::Source

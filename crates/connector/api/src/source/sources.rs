@@ -29,7 +29,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::lifecycle::{Supervisor, block_on};
+use crate::lifecycle::Supervisor;
 use crate::source::runner::{Environment, OwnerLoss};
 use crate::source::verifications::Verifications;
 use crate::source::{
@@ -37,7 +37,7 @@ use crate::source::{
     register_tables,
 };
 
-/// For the tasks that sources start. Each source also has a thread of its own.
+/// For the tasks that sources start. The sources themselves run in the pool of their supervisor.
 const THREADS: usize = 4;
 /// How long a source may take to end. A query can block it until upstream transactions end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,7 +75,7 @@ impl Sources {
         let shard = store.shard().clone().into();
         let recent_errors = Default::default();
         let environment = Environment { store, is_enabled, policy, kinds, parts, owner_loss, recent_errors };
-        let supervisor = Supervisor::start(shard, environment, threads.handle.clone());
+        let supervisor = Supervisor::start(shard, environment, threads.handle.clone())?;
         Ok(Self { supervisor, threads, verifications: Verifications::default() })
     }
 
@@ -164,8 +164,8 @@ impl Sources {
         Some(SourceStatus { recent_errors, ..status })
     }
 
-    /// Runs `work` on a thread of its own, until it ends or the caller no longer waits.
-    async fn call<T: Send + 'static, F: Future<Output = Result<T, CaptureError>>>(
+    /// Runs `work`, which may block, until it ends or the caller no longer waits.
+    async fn call<T: Send + 'static, F: Future<Output = Result<T, CaptureError>> + Send>(
         &self,
         source: &SourceDefinition,
         work: impl FnOnce(Box<dyn Upstream>, SourceContext) -> F + Send + 'static,
@@ -177,14 +177,12 @@ impl Sources {
         let context = environment.context(source, self.shard().clone());
 
         let (mut answer, answered) = oneshot::channel();
-        self.threads.handle.spawn_blocking(move || {
-            block_on(async {
-                let done = tokio::select! {
-                    done = work(upstream, context.clone()) => done,
-                    () = answer.closed() => return,
-                };
-                let _ = answer.send(done.map_err(|error| context.explain(error)));
-            });
+        self.supervisor.spawn(async move {
+            let done = tokio::select! {
+                done = work(upstream, context.clone()) => done,
+                () = answer.closed() => return,
+            };
+            let _ = answer.send(done.map_err(|error| context.explain(error)));
         });
         Ok(answered.await.map_err(|_| SqlError::internal("the call to the upstream system was interrupted"))??)
     }

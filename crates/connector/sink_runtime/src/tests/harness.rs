@@ -54,7 +54,8 @@ impl Node {
             ConnectorPolicy::default(),
             log.dir().join("sinks"),
             Some(KINDS),
-        );
+        )
+        .unwrap();
 
         let sql = Sql::new(SqlParts {
             shard: log.handle().into(),

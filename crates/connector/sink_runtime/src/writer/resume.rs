@@ -35,7 +35,7 @@ use daybook_types::{Lsn, TopicId};
 use daybook_view::KeyedView;
 use tokio::time::Instant;
 
-use super::{CheckSchedule, Connection, Input, Requests, TargetWriter};
+use super::{CheckSchedule, Connection, Input, Pace, TargetWriter};
 use crate::fault::Fault;
 use crate::parking::{Parked, Parking, RowId};
 use crate::progress::{Basis, DeliveryProgress, Report, from_json};
@@ -186,6 +186,7 @@ impl TargetWriter {
             refused_keys: RefusedKeys::restore(from_json::<Report>(&stored.report)?.refused_keys),
             described_keys: Default::default(),
             version: WriteVersion::start_of(connection.epoch),
+            pace: Pace::new(&connection),
             connection,
             progress,
             tables: if input.is_upserts() { StoredTables::read(stored)? } else { StoredTables::default() },
@@ -193,8 +194,7 @@ impl TargetWriter {
             input,
             saved: DeliveryProgress::default(),
             uncommitted: None,
-            requests: Requests { seen: Lsn(0), flush: stored.flush_requested, parked_edited: stored.parked_edited },
-            round_started: Instant::now(),
+            requests: stored.request(),
             checked_idle: Instant::now(),
             checked_definitions: None,
             reported: (SinkState::Starting, None),

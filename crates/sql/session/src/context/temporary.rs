@@ -160,7 +160,7 @@ impl TemporaryTables {
 /// changes before the schema existed, and has created no temporary object.
 pub(crate) fn definitions_after_commit(definitions: &SqlCatalog) -> Option<Vec<Arc<CatalogItem>>> {
     definitions.get(TEMPORARY_PREFIX)?;
-    let mut after = definitions.clone();
+    let mut after = Arc::new(definitions.clone());
     for table in definitions.temporary().filter(|table| on_commit(table) == Some(OnCommit::Drop)) {
         let drop = DropDefinition { kind: table.kind, name: table.name.clone(), cascade: true };
         after

@@ -24,7 +24,7 @@ use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
 use daybook_query::SqlError;
-use daybook_table::write::WritableTable;
+use daybook_table::write::{LastLookup, WritableTable};
 use daybook_table::{UnfitColumn, unfit_error};
 
 use crate::context::read_at::ReadAt;
@@ -41,6 +41,7 @@ pub(crate) struct WrittenRows {
     pub defaults: usize,
     /// Whether the user may not read the table, and the statement shows and tests none of its values.
     pub is_blind: bool,
+    pub last_lookup: Option<LastLookup>,
 }
 
 /// The relations exist until this value is dropped.
@@ -99,6 +100,7 @@ impl Scope {
             proposed: empty,
             defaults: 0,
             is_blind: false,
+            last_lookup: None,
         });
         Self(Arc::clone(at))
     }

@@ -168,7 +168,7 @@ async fn drop_owned(
         return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("drop them by name"));
     }
 
-    let mut remaining = SqlCatalog::clone(&session.definitions());
+    let mut remaining = session.definitions();
     let mut owned = remaining.inputs_first();
     // The session keeps its schema for temporary objects.
     let is_kept = |each: &CatalogItem| each.kind == DefinitionKind::Schema && is_temporary(&each.name);

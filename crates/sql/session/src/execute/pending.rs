@@ -124,7 +124,7 @@ fn refuse_cycle_of_changelog(session: &SessionState, create: &CreateDefinition) 
     }
 
     let before = session.definitions();
-    let mut after = SqlCatalog::clone(&before);
+    let mut after = Arc::clone(&before);
     // If the change fails here, the log refuses it too, and the client gets that error.
     let _ = after.change(&DefinitionChange::Create(create.clone()), UNCOMMITTED, Default::default());
     refuse_new_cycles(&before, &after, &session.shared.shard.catalog())

@@ -186,7 +186,7 @@ fn dropped_relations<'d>(definitions: &'d SqlCatalog, changes: &[DefinitionChang
         return Vec::new();
     }
 
-    let mut trial = definitions.clone();
+    let mut trial = Arc::new(definitions.clone());
     // The changes are tried on a copy of the catalog, to find what their cascades drop. If one fails here, the log will
     // refuse it too, and the client gets that error.
     if changes.iter().any(|change| trial.change(change, UNCOMMITTED, Default::default()).is_err()) {

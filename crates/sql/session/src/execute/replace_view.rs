@@ -231,11 +231,10 @@ impl Building {
     /// Takes the place of replacements with the same names, whose statement then fails if it is still running.
     async fn start(
         shard: ShardClient,
-        definitions: Arc<SqlCatalog>,
+        mut definitions: Arc<SqlCatalog>,
         replacements: Vec<Replacement>,
     ) -> Result<Self, SqlError> {
         let mut changes = Vec::new();
-        let mut definitions = SqlCatalog::clone(&definitions);
         for replacement in &replacements {
             if replacement.is_left_in(&definitions) {
                 definitions

@@ -20,16 +20,17 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use daybook_handle::Cut;
 use daybook_query::SqlError;
 use daybook_table::write::{
-    Destination, FindStored, Found, StoredKeys, TABLE_IS_BEHIND, WritableTable, Writes, assign, in_background,
+    Destination, FindStored, Found, KeyLookup, LastLookup, StoredKeys, TABLE_IS_BEHIND, WritableTable, Writes, assign,
 };
 use daybook_table::{Column, Relation, TableDefinition};
 use daybook_text::sqlstate;
-use daybook_types::{TimestampMs, TopicId};
+use daybook_types::TimestampMs;
 use daybook_value::{NUMERIC, Numeric, Zone};
 use daybook_view::TableHandle;
 
 use crate::context::engine_context::EngineContext;
 use crate::context::read_at::ReadAt;
+use crate::context::written_rows::WrittenRows;
 use crate::scan::index_scan::combinations;
 use crate::scan::scan_error::table_error;
 
@@ -108,25 +109,17 @@ impl TableLookup {
         self.read(snapshot, move |writes, table, stored| writes.destinations(table, stored, &keys, now)).await
     }
 
-    async fn read<T: Send + 'static>(
+    /// The lookup blocks the task of the statement, because passing it to another thread costs more than most lookups.
+    async fn read<T>(
         &self,
         snapshot: Cut,
-        read: impl Fn(&Writes, &WritableTable, FindStored<'_>) -> Result<T, SqlError> + Send + Sync + 'static,
+        read: impl Fn(&Writes, &WritableTable, FindStored<'_>) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        let read = Arc::new(read);
-        let snapshot = Arc::new(snapshot);
         let mut lookup = self.clone();
         for _ in 0..WAITS_MAX {
-            let this = lookup.clone();
-            let read = Arc::clone(&read);
-            let cut = Arc::clone(&snapshot);
-            let result = in_background(move || {
-                let stored = |topic: TopicId, keys: &[Bytes]| this.stored_keys(topic, &cut, keys);
-                this.at.read_writes(&this.shared.shard, &this.table.definition, |writes| {
-                    read(writes, &this.table, &stored)
-                })
-            });
-            match result.await {
+            let stored = |keys: KeyLookup<'_>| lookup.remembered_keys(keys, &snapshot);
+            let with_writes = |writes: &Writes| read(writes, &self.table, &stored);
+            match self.at.read_writes(&self.shared.shard, &self.table.definition, with_writes) {
                 Err(error) if error.sqlstate == TABLE_IS_BEHIND => {}
                 result => return result,
             }
@@ -141,23 +134,43 @@ impl TableLookup {
             .with_hint("run the transaction again"))
     }
 
-    /// Finds the last records of `keys` as of `snapshot`, from the stored rows and the later records of the topic.
+    /// Like [`Self::stored_keys`], but a write does not look up again the keys that it has just found.
+    fn remembered_keys(&self, lookup: KeyLookup<'_>, snapshot: &Cut) -> Result<StoredKeys, SqlError> {
+        let repeat = |written: &mut WrittenRows| written.last_lookup.as_ref()?.repeat(lookup, snapshot.lsn);
+        if let Some(found) = self.with_own_write(repeat).flatten() {
+            return Ok(found);
+        }
+
+        let found = self.stored_keys(lookup, snapshot)?;
+        self.with_own_write(|written| written.last_lookup = Some(LastLookup::new(lookup, snapshot.lsn, found.clone())));
+        Ok(found)
+    }
+
+    /// `None` unless the running statement writes this version of the table.
+    fn with_own_write<T>(&self, look: impl FnOnce(&mut WrittenRows) -> T) -> Option<T> {
+        let is_same = |table| Arc::ptr_eq(table, &self.table) || table.definition == self.table.definition;
+        let mut written = self.at.written.lock();
+        let is_own = written.as_ref().is_some_and(|written| is_same(&written.table));
+        written.as_mut().filter(|_| is_own).map(look)
+    }
+
+    /// Finds the last records of the keys as of `snapshot`, from the stored rows and the later records of the topic.
     /// Blocks.
-    fn stored_keys(&self, topic: TopicId, snapshot: &Cut, keys: &[Bytes]) -> Result<StoredKeys, SqlError> {
+    fn stored_keys(&self, lookup: KeyLookup<'_>, snapshot: &Cut) -> Result<StoredKeys, SqlError> {
         let definition = &self.table.definition;
         let Some(stored) = &self.stored else {
             // Without stored rows, the lookup reads the whole topic. That would miss rows if the topic was trimmed.
-            if self.shared.shard.topic_history(topic).trimmed > definition.created {
+            if self.shared.shard.topic_history(lookup.topic).trimmed > definition.created {
                 let message = format!("the stored rows of table \"{}\" are not available", definition.name);
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("a query of the table has the reason"));
             }
-            return StoredKeys::at(&self.table, topic, snapshot, keys, None);
+            return StoredKeys::at(&self.table, lookup, snapshot, None);
         };
 
-        let found = stored.find(keys).map_err(|error| table_error(&definition.name, error))?;
+        let found = stored.find(lookup.keys, lookup.wanted).map_err(|error| table_error(&definition.name, error))?;
         let found = found.ok_or_else(|| SqlError::new(TABLE_IS_BEHIND, "the table is not open yet"))?;
-        StoredKeys::at(&self.table, topic, snapshot, keys, Some(found))
+        StoredKeys::at(&self.table, lookup, snapshot, Some(found))
     }
 
     fn is_written(&self) -> bool {

@@ -56,6 +56,7 @@ impl ShardConnection for Gated {
         watch_definitions -> watch::Receiver<Arc<Definitions>>;
         erasures -> Arc<Erasures>;
         watch_erasures -> watch::Receiver<Arc<Erasures>>;
+        watch_sink_requests -> watch::Receiver<Arc<daybook_handle::SinkRequests>>;
         member_roles -> Arc<daybook_handle::MemberRoles>;
         applied -> Lsn;
         watch_applied -> watch::Receiver<Lsn>;

@@ -82,6 +82,15 @@ impl KeyRecords {
         (self.partition, self.last().offset)
     }
 
+    /// Leaves only the last record, without its value and its row.
+    pub fn remove_values(&mut self) {
+        self.records.truncate(1);
+        self.records[0].record.value = None;
+        self.records[0].is_packed = false;
+        self.row = RowPlace::Absent;
+        self.has_unread_values = false;
+    }
+
     /// Whether `encoded` has the flag [`Self::has_unread_values`].
     pub fn is_marked_unread(encoded: &[u8]) -> bool {
         encoded.first().is_some_and(|flags| flags & UNREAD_VALUES != 0)

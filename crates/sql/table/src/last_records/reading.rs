@@ -105,10 +105,18 @@ impl LastRecords {
 
     /// Reads the last change of `key` in each partition. The records are still packed, and each has a copy of its row.
     pub(super) fn read_key(&self, key: Box<[u8]>) -> Result<KeyVersions, DataflowError> {
+        let mut found = self.read_versions(key)?;
+        for records in found.versions.iter_mut().flat_map(|(_, records)| records) {
+            self.packing.load_row(&found.key, records)?;
+        }
+        Ok(found)
+    }
+
+    /// Like [`Self::read_key`], but does not read the shared rows.
+    pub(super) fn read_versions(&self, key: Box<[u8]>) -> Result<KeyVersions, DataflowError> {
         let mut versions = Vec::with_capacity(1);
         for mut version in self.rows.versions(&key)? {
-            let mut records = version.row.take().map(KeyRecords::decode).transpose()?;
-            records.iter_mut().try_for_each(|records| self.packing.load_row(&key, records))?;
+            let records = version.row.take().map(KeyRecords::decode).transpose()?;
             versions.push((version, records));
         }
         Ok(KeyVersions { key, versions })

@@ -25,11 +25,11 @@ use datafusion::arrow::array::RecordBatch;
 use daybook_handle::{Cut, PartitionCut, ShardClient};
 use daybook_record::Record;
 use daybook_text::{SqlError, sqlstate};
-use daybook_types::{Offset, PartitionId, PartitionIndex, TopicId};
+use daybook_types::{Lsn, Offset, PartitionId, PartitionIndex, TopicId};
 
 use crate::write::WritableTable;
 use crate::write::error::{check_interruption, conflict, internal, unreadable};
-use crate::{Decoded, FoundKeys, KeyVersion, KeysOfRows, LastRecords, PrimaryKeyFormat, TableDefinition};
+use crate::{Decoded, FoundKeys, KeyVersion, KeysOfRows, LastRecords, PrimaryKeyFormat, TableDefinition, Wanted};
 
 /// The SQLSTATE of a lookup that must be repeated when the stored table has reached the snapshot. Clients never get it.
 pub const TABLE_IS_BEHIND: &str = "DB003";
@@ -37,29 +37,66 @@ pub const TABLE_IS_BEHIND: &str = "DB003";
 const UNAPPLIED_OFFSETS_MAX: i64 = 1024;
 
 /// The last records of some keys.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct StoredKeys {
     /// For each key, its last record in each partition. The last of them determines the row.
-    pub(crate) versions: Vec<Vec<KeyVersion>>,
-    /// Whether a key without records can have been deleted after the snapshot.
-    pub(crate) may_lack_rows: bool,
+    pub(crate) versions: Vec<Arc<[KeyVersion]>>,
+    /// Whether the table has forgotten deletions that follow the snapshot.
+    has_forgotten: bool,
+}
+
+/// The keys to look up in a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyLookup<'k> {
+    pub topic: TopicId,
+    pub keys: &'k [Bytes],
+    pub wanted: Wanted,
+}
+
+/// The last lookup of a statement. An update needs the same keys to choose its rows, to change their records, and to
+/// find their partitions.
+#[derive(Debug)]
+pub struct LastLookup {
+    topic: TopicId,
+    keys: Vec<Bytes>,
+    wanted: Wanted,
+    snapshot: Lsn,
+    found: StoredKeys,
+}
+
+impl LastLookup {
+    pub fn new(KeyLookup { topic, keys, wanted }: KeyLookup<'_>, snapshot: Lsn, found: StoredKeys) -> Self {
+        Self { topic, keys: keys.to_vec(), wanted, snapshot, found }
+    }
+
+    /// The result of `lookup`, if this one has all its keys in the same order.
+    pub fn repeat(&self, lookup: KeyLookup<'_>, snapshot: Lsn) -> Option<StoredKeys> {
+        if (self.topic, self.snapshot) != (lookup.topic, snapshot) || self.wanted < lookup.wanted {
+            return None;
+        }
+
+        let mut known = self.keys.iter().zip(&self.found.versions);
+        let versions_of = |key: &Bytes| known.find(|(known, _)| *known == key).map(|(_, found)| Arc::clone(found));
+        let versions = lookup.keys.iter().map(versions_of).collect::<Option<_>>()?;
+        Some(StoredKeys { versions, has_forgotten: self.found.has_forgotten })
+    }
 }
 
 impl StoredKeys {
-    /// Finds the last record of each of `keys` as of `snapshot`. `stored` is what the stored table has for `keys`.
+    /// Finds the last record of each key as of `snapshot`. `stored` is what the stored table has for the keys.
     /// Without one, this reads the whole topic. Fails with SQLSTATE 40001 if a key is known to have changed since
     /// `snapshot`. Blocks.
     pub fn at(
         table: &Arc<WritableTable>,
-        topic: TopicId,
+        lookup: KeyLookup<'_>,
         snapshot: &Cut,
-        keys: &[Bytes],
         stored: Option<FoundKeys>,
     ) -> Result<Self, SqlError> {
+        let topic = lookup.topic;
         let position = stored.as_ref().map_or_else(Cut::empty, |stored| stored.position.clone());
         // The stored table forgets deleted keys after some time. If it has forgotten deletions that follow the
         // snapshot, a key without records can still have had a row at the snapshot.
-        let is_after_snapshot = stored.as_ref().is_some_and(|stored| stored.forgotten_at > snapshot.lsn);
+        let has_forgotten = stored.as_ref().is_some_and(|stored| stored.forgotten_at > snapshot.lsn);
         let unapplied = snapshot.of_topic(topic).filter(|_| position.lsn < snapshot.lsn);
         let unapplied = unapplied.map(|(id, to)| (id, position.partition(id).cloned().unwrap_or_default(), to));
         let unapplied = Vec::from_iter(unapplied.filter(|(_, from, to)| from != *to));
@@ -67,17 +104,26 @@ impl StoredKeys {
         let found = match stored {
             Some(stored) if stored.topic != topic => return Err(behind()),
             Some(stored) if unapplied.is_empty() => stored,
-            stored => with_unapplied(table, topic, keys, stored, &unapplied)?,
+            stored => with_unapplied(table, lookup, stored, &unapplied)?,
         };
         if let Some((partition, offset)) = found.misplaced {
             return Err(misplaced(&table.definition, partition, offset));
         }
 
         let versions = found.into_versions();
-        if !versions.iter().flatten().all(|version| is_visible(version, topic, snapshot, &table.shard)) {
+        if !versions
+            .iter()
+            .flat_map(|versions| &**versions)
+            .all(|version| is_visible(version, topic, snapshot, &table.shard))
+        {
             return Err(conflict());
         }
-        Ok(Self { may_lack_rows: is_after_snapshot && versions.iter().any(Vec::is_empty), versions })
+        Ok(Self { versions, has_forgotten })
+    }
+
+    /// Whether a key without records can have been deleted after the snapshot.
+    pub(crate) fn may_lack_rows(&self) -> bool {
+        self.has_forgotten && self.versions.iter().any(|versions| versions.is_empty())
     }
 }
 
@@ -123,8 +169,7 @@ fn keys_of(table: Arc<WritableTable>) -> KeysOfRows {
 
 fn with_unapplied(
     table: &Arc<WritableTable>,
-    topic: TopicId,
-    keys: &[Bytes],
+    KeyLookup { topic, keys, wanted }: KeyLookup<'_>,
     stored: Option<FoundKeys>,
     unapplied: &[(PartitionId, PartitionCut, &PartitionCut)],
 ) -> Result<FoundKeys, SqlError> {
@@ -150,7 +195,7 @@ fn with_unapplied(
             last.apply(chunk, partition.index).map_err(unreadable)?;
         }
     }
-    last.find(keys).map_err(unreadable)
+    last.find(keys, wanted).map_err(unreadable)
 }
 
 /// Whether `version` is certain to be visible at `snapshot`. A version does not name its producer. So if a Kafka

@@ -38,8 +38,8 @@ use crate::write::key_map::KeyMap;
 use crate::write::locks::{Lock, LockedKeys};
 use crate::write::removals::RemovedRows;
 use crate::write::unique::UniqueValues;
-use crate::write::{Destination, Encoded, KeyHash, KeySet, Reads, StoredKeys, WritableTable};
-use crate::{RelationError, UNCOMMITTED_OFFSET, Uncommitted};
+use crate::write::{Destination, Encoded, KeyHash, KeyLookup, KeySet, Reads, StoredKeys, WritableTable};
+use crate::{RelationError, UNCOMMITTED_OFFSET, Uncommitted, Wanted};
 
 /// The size of a buffered batch. It is small because a lookup by key reads a whole batch.
 pub(crate) const BATCH_BYTES: usize = 64 * 1024;
@@ -115,7 +115,7 @@ pub struct Savepoint {
 }
 
 /// Looks up keys in a topic, at the snapshot of the transaction.
-pub type FindStored<'a> = &'a dyn Fn(TopicId, &[Bytes]) -> Result<StoredKeys, SqlError>;
+pub type FindStored<'a> = &'a dyn Fn(KeyLookup<'_>) -> Result<StoredKeys, SqlError>;
 
 /// The rows that some keys have.
 #[derive(Debug)]
@@ -263,7 +263,7 @@ impl Writes {
     ) -> Result<Vec<Option<Destination>>, SqlError> {
         let Some(topic) = self.stored_topic(table)? else { return Ok(Vec::new()) };
 
-        let StoredKeys { versions, .. } = stored(topic, keys)?;
+        let StoredKeys { versions, .. } = stored(KeyLookup { topic, keys, wanted: Wanted::Positions })?;
         let last = versions.iter().map(|versions| versions.split_last());
         Ok(last.map(|last| last.map(|(current, superseded)| Destination::after(current, superseded, now))).collect())
     }
@@ -284,8 +284,9 @@ impl Writes {
         }
 
         let (numbers, others): (Vec<usize>, Vec<Bytes>) = others.into_iter().unzip();
-        let stored = self.stored_topic(table)?.map(|topic| stored(topic, &others)).transpose()?.unwrap_or_default();
-        let records = stored.versions.into_iter().map(|mut versions| versions.pop()?.record);
+        let lookup = self.stored_topic(table)?.map(|topic| KeyLookup { topic, keys: &others, wanted: Wanted::Records });
+        let stored = lookup.map(stored).transpose()?.unwrap_or_default();
+        let records = stored.versions.iter().map(|versions| versions.last()?.record.clone());
         let mut found = Vec::from_iter(numbers.into_iter().zip(records).filter_map(|(at, record)| Some((at, record?))));
         for ((start, end), wanted) in by_batch {
             let records = self.buffer.lock().records(&(start..end))?;
@@ -299,7 +300,7 @@ impl Writes {
         }
 
         found.sort_unstable_by_key(|(number, _)| *number);
-        Ok(Found { may_lack_rows: stored.may_lack_rows, ..Found::decode(table, keys.len(), found)? })
+        Ok(Found { may_lack_rows: stored.may_lack_rows(), ..Found::decode(table, keys.len(), found)? })
     }
 
     /// The keys that the transaction has written to `topic`.

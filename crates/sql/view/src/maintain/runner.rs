@@ -243,14 +243,16 @@ impl Runner {
     async fn follow(&self) -> Result<(), RunError> {
         // After an error, the store must be closed.
         let open_store = self.context.shared.registration.take_open_store();
+        let interest = &self.context.shared.interest;
+        interest.has_all_topics.store(false, Ordering::SeqCst);
         self.wait_for_topic().await?;
+        interest.has_all_topics.store(!self.context.origin.topics.has_all_events, Ordering::SeqCst);
         if let Some(topic) = &self.context.definition.topic {
             create_changelog_topic(&self.context.shared, topic).await;
         }
         let mut live = Live::open(&self.context, open_store)?;
         self.end_reopening();
         self.context.shared.registration.set_earlier_result(None);
-        let interest = &self.context.shared.interest;
         loop {
             // Subscribe first, so that a change during this turn causes another one.
             let mut stop = self.context.shared.requests.subscribe();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
-use daybook_table::{FoundKeys, RecordCounts};
+use daybook_table::{FoundKeys, RecordCounts, Wanted};
 use daybook_types::Lsn;
 
 use crate::read::handle::ViewHandle;
@@ -124,7 +124,7 @@ impl TableHandle {
 
     /// The last records of the keys that records with these `keys` would change. It does not wait for any LSN. `None` if
     /// the caller must wait with [`Self::reach`]. Blocks.
-    pub fn find(&self, keys: &[Bytes]) -> Result<Option<FoundKeys>, SnapshotError> {
+    pub fn find(&self, keys: &[Bytes], wanted: Wanted) -> Result<Option<FoundKeys>, SnapshotError> {
         let shared = &self.rows.shared;
         let published = shared.states.read();
         let published =
@@ -135,7 +135,7 @@ impl TableHandle {
             return Ok(None);
         };
 
-        let found = table.records.lock().find(keys);
+        let found = table.records.lock().find(keys, wanted);
         found.map(Some).map_err(|error| shared.unreadable(error))
     }
 }

@@ -5,7 +5,8 @@
 //! `report` must use the old view up to LSN 99, and the new one afterwards, so it has to learn of the switch before it
 //! passes LSN 100. `Links` therefore records the version of the catalog from which it was made. Once the catalog
 //! changes, `current_links` returns `None`, and the relation does not advance until `views/follow.rs` has called
-//! `set_links`. Relations that the change does not affect get their new links first, so they hardly wait.
+//! `set_links`. The links of the relations that the change does not affect are renewed first, so they hardly wait, and
+//! an idle one is not woken.
 //!
 //! Readers use the links too. For a query of `totals` at LSN 99, `version_at` returns the old view. The methods belong
 //! to `StoredRelation`, which is what one running relation shares with other threads.
@@ -79,11 +80,23 @@ impl StoredRelation {
         self.lsn.send_modify(|_| {});
     }
 
-    /// The links, if they are valid for every entry that was applied before this call.
-    pub fn current_links(&self) -> Option<Arc<Links>> {
+    /// Records that the links are also valid under `definitions`.
+    pub fn renew_links(&self, definitions: &Arc<Definitions>) {
         let links = self.links();
-        let is_final = matches!(links.role, Role::Replaced { .. });
-        (is_final || Arc::ptr_eq(&links.definitions, &self.shard.definitions())).then_some(links)
+        if !Arc::ptr_eq(&links.definitions, definitions)
+            && self.registration.set_links(Links { definitions: Arc::clone(definitions), ..Links::clone(&links) })
+        {
+            self.requests.wake();
+        }
+    }
+
+    /// The links, if they are valid for every entry that was applied before this call. Otherwise the relation gets a
+    /// turn when they are replaced.
+    pub fn current_links(&self) -> Option<Arc<Links>> {
+        let is_current = |links: &Arc<Links>| {
+            matches!(links.role, Role::Replaced { .. }) || Arc::ptr_eq(&links.definitions, &self.shard.definitions())
+        };
+        Some(self.links()).filter(is_current).or_else(|| Some(self.registration.awaited_links()).filter(is_current))
     }
 
     /// The materialized views and the tables whose stored rows this view reads.

@@ -27,6 +27,8 @@ const KEYS_TO_ERASE_MAX: usize = 64 * 1024;
 pub(crate) struct Registration {
     name: Mutex<String>,
     links: Mutex<Arc<Links>>,
+    /// Whether someone has found the links outdated since they were set.
+    awaits_links: AtomicBool,
     presence: Mutex<Presence>,
     is_scanned: AtomicBool,
     earlier_run: Mutex<Option<Weak<StoredRelation>>>,
@@ -57,8 +59,18 @@ impl Registration {
         Arc::clone(&self.links.lock())
     }
 
-    pub fn set_links(&self, links: Links) {
-        *self.links.lock() = Arc::new(links);
+    /// Like [`Self::links`], for a caller that needs a wake-up when they are replaced.
+    pub fn awaited_links(&self) -> Arc<Links> {
+        let links = self.links.lock();
+        self.awaits_links.store(true, Ordering::Relaxed);
+        Arc::clone(&links)
+    }
+
+    /// Returns whether the earlier links were awaited.
+    pub fn set_links(&self, links: Links) -> bool {
+        let mut current = self.links.lock();
+        *current = Arc::new(links);
+        self.awaits_links.swap(false, Ordering::Relaxed)
     }
 
     pub fn presence(&self) -> Presence {

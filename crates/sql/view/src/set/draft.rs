@@ -108,6 +108,11 @@ impl Draft {
         &self.definitions
     }
 
+    /// False if it has only conditions and counters, such as those of a refresh. Nothing follows from these.
+    pub fn alters_definitions(&self) -> bool {
+        !Arc::ptr_eq(&self.base, &self.definitions) || !self.redefined.is_empty()
+    }
+
     /// The changes to propose, in order. Those of temporary objects are omitted.
     pub fn changes(&self) -> impl Iterator<Item = &DefinitionChange> {
         self.changes.iter().map(|change| &**change)
@@ -156,6 +161,10 @@ impl Draft {
 
     /// Completes the draft. Fails if it would leave a view, a policy or a sink invalid.
     pub fn finish(&mut self) -> Result<(), DraftError> {
+        if !self.alters_definitions() {
+            return Ok(());
+        }
+
         self.pass_dependents(true)?;
         self.update_dependents()?;
         self.rebuild_appended_views()?;
@@ -384,7 +393,7 @@ impl Draft {
 
     fn apply(&mut self, change: DefinitionChange) -> Result<Vec<String>, DraftError> {
         let is_for_log = temporary::is_for_log(&change)?;
-        let freed = Arc::make_mut(&mut self.definitions).change(&change, UNCOMMITTED, TimestampMs::NONE)?;
+        let freed = self.definitions.change(&change, UNCOMMITTED, TimestampMs::NONE)?;
         self.changes.extend(is_for_log.then(|| Arc::new(change)));
         Ok(freed)
     }

@@ -38,6 +38,7 @@ use daybook_sql_catalog::{Binding, CatalogItem, CatalogReader, SqlCatalog};
 use daybook_table::Relation;
 use daybook_table::column_cache::ColumnCache;
 use daybook_types::{Lsn, NodeId, SendSync};
+use daybook_world::{Job, Pool};
 use parking_lot::Mutex;
 
 use self::follow::Planned;
@@ -48,7 +49,6 @@ use crate::relation::StoredRelation;
 use crate::relation::links::Role;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
-use crate::resources::pool::{Job, Pool};
 use crate::resources::wake_ups::WakeUps;
 use crate::set::check::Checker;
 use crate::set::erasure::ErasureWork;

@@ -72,7 +72,7 @@ impl ShardState {
         let mut after = Definitions::clone(&before);
         after.forget_role(name);
         if after != *before {
-            self.publish_definitions(after);
+            self.publish_definitions(Arc::new(after));
         }
         Ok(())
     }

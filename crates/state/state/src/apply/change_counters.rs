@@ -33,6 +33,7 @@ pub enum Metadata {
     Access,
     Definitions,
     Erasures,
+    SinkRequests,
     Members,
 }
 
@@ -74,6 +75,11 @@ impl ChangeCounters {
         }
     }
 
+    /// True for each watched topic, and for some others.
+    pub fn is_watched(self, topic: TopicId) -> bool {
+        self.0[FIRST_WATCHED + slot(topic)].load(Ordering::SeqCst) != 0
+    }
+
     /// Whether a watched topic, metadata or the start of a partition has changed since the last call.
     pub(crate) fn take_wake_up(self) -> bool {
         self.0[WAKES_READER].swap(0, Ordering::Relaxed) != 0
@@ -95,7 +101,7 @@ impl ChangeCounters {
 
     pub(crate) fn note_topic(self, topic: TopicId, lsn: Lsn) {
         self.of_topic(topic).store(lsn.0, Ordering::SeqCst);
-        if self.0[FIRST_WATCHED + slot(topic)].load(Ordering::SeqCst) != 0 {
+        if self.is_watched(topic) {
             self.0[WAKES_READER].store(1, Ordering::Relaxed);
         }
     }

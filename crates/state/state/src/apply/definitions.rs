@@ -32,7 +32,7 @@ use crate::definition::{
 
 /// The result of changes that were checked.
 pub(crate) struct DefinitionsAfter {
-    pub definitions: Definitions,
+    pub definitions: Arc<Definitions>,
     /// The names that were dropped or renamed, in the order of the changes. For a source or a sink that has moved, with
     /// its new name.
     freed: Vec<(String, Option<String>)>,
@@ -49,7 +49,7 @@ impl ShardState {
             paused.pause(cause);
             after.restore(paused);
         }
-        self.publish_definitions(after);
+        self.publish_definitions(Arc::new(after));
     }
 
     /// Returns the names that the change has freed.
@@ -84,7 +84,7 @@ impl ShardState {
     ) -> Result<DefinitionsAfter, DefinitionRefusal> {
         self.check_expected(all)?;
 
-        let definitions = Definitions::clone(&self.definitions());
+        let definitions = self.definitions();
         let mut after = DefinitionsAfter { definitions, freed: Vec::new(), sequences: BTreeMap::new() };
         for change in &all.changes {
             self.check_allowed(change)?;
@@ -119,8 +119,12 @@ impl ShardState {
         Arc::clone(&self.derived.definitions.borrow())
     }
 
-    pub(crate) fn publish_definitions(&mut self, after: Definitions) {
+    pub(crate) fn publish_definitions(&mut self, after: Arc<Definitions>) {
         let before = self.definitions();
+        if Arc::ptr_eq(&before, &after) {
+            return;
+        }
+
         self.changed.definitions.extend(before.differences(&after).cloned());
         self.changed.has_public_schema |= before.public_schema() != after.public_schema();
 
@@ -133,7 +137,7 @@ impl ShardState {
         self.update_table_topics(&after);
         self.derived.definitions.send_modify(|definitions| {
             self.derived.note_change(Metadata::Definitions);
-            *definitions = Arc::new(after);
+            *definitions = after;
         });
     }
 
@@ -220,12 +224,14 @@ impl ShardState {
         let catalog = self.derived.catalog();
         self.derived.sources.write().forget(name, move |topic| catalog.topic(topic).is_some());
         self.derived.sinks.write().forget(name);
+        self.derived.publish_sink_request(name);
         self.release_mirrored_topics(at, time, name);
     }
 
     fn move_connector(&mut self, at: EntryId, time: TimestampMs, name: &str, to: &str) {
         self.derived.sources.write().rename(name, to, at.lsn);
         self.derived.sinks.write().rename(name, to);
+        self.derived.publish_sink_request(name);
         self.pass_mirrored_topics(name, Some(to));
 
         // The source continues under another transactional id, so it would never end a transaction of the former one. A

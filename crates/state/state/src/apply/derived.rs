@@ -42,7 +42,7 @@ use crate::apply::watermarks::Watermarks;
 use crate::consumer_group::{
     ConfigsOfGroup, GroupConfigs, GroupOffsets, Groups, Memberships, ShareGroups, SharePartitions, Subscriptions,
 };
-use crate::definition::{Definitions, Sequences, SinkProgress, SourceProgress, StoredSource};
+use crate::definition::{Definitions, Sequences, SinkProgress, SinkRequests, SourceProgress, StoredSource};
 use crate::event_stream::StreamIndex;
 use crate::partition::{DecisionQueue, PartitionLog};
 use crate::subject::Subjects;
@@ -80,6 +80,7 @@ pub struct DerivedState {
     pub(crate) schema_histories: RwLock<SchemaHistories>,
     pub(crate) sources: RwLock<SourceProgress>,
     pub(crate) sinks: RwLock<SinkProgress>,
+    sink_requests: watch::Sender<Arc<SinkRequests>>,
     pub(crate) watermarks: RwLock<Watermarks>,
     pub(crate) clock_jumps: RwLock<ClockJumps>,
     /// How each recent entry has changed the ends of the partitions. Views follow these steps.
@@ -132,6 +133,7 @@ impl DerivedState {
             schema_histories: RwLock::default(),
             sources: RwLock::default(),
             sinks: RwLock::default(),
+            sink_requests: watch::Sender::default(),
             watermarks: RwLock::default(),
             clock_jumps: RwLock::default(),
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
@@ -262,6 +264,11 @@ impl DerivedState {
         look(&self.sinks.read())
     }
 
+    /// Watches what users ask of sinks.
+    pub fn sink_requests(&self) -> watch::Receiver<Arc<SinkRequests>> {
+        self.sink_requests.subscribe()
+    }
+
     /// Calls `look` with the progress of all sources. Apply is blocked meanwhile, so keep it short.
     pub fn inspect_sources<T>(&self, look: impl FnOnce(&SourceProgress) -> T) -> T {
         look(&self.sources.read())
@@ -342,6 +349,21 @@ impl DerivedState {
     pub(crate) fn note_trim(&self) {
         self.trims.fetch_add(1, Ordering::Release);
         self.counters.get().inspect(|counters| counters.note_trim());
+    }
+
+    /// Call it after a request to the sink `name`, and after that sink has lost its name.
+    pub(crate) fn publish_sink_request(&self, name: &str) {
+        let request = self.sinks.read().get(name).request();
+        self.sink_requests.send_if_modified(|all| {
+            let is_new = all.get(name).copied().unwrap_or_default() != request;
+            if is_new {
+                self.note_change(Metadata::SinkRequests);
+                let all = Arc::make_mut(all);
+                all.remove(name);
+                all.extend((request != Default::default()).then(|| (name.to_owned(), request)));
+            }
+            is_new
+        });
     }
 
     pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Arc<Catalog>> {

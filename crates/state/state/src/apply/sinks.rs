@@ -34,6 +34,9 @@ impl ShardState {
             checked = self.append_events_of_sink(at, time, *read_at, events)?;
         }
         let answer = checked.and_then(|()| self.derived.sinks.write().update(&update.sink, at.lsn, &update.change));
+        if matches!(update.change, SinkChange::Flush | SinkChange::Retry { .. } | SinkChange::Skip { .. }) {
+            self.derived.publish_sink_request(&update.sink);
+        }
 
         for append in update.batches().iter().filter(|_| answer.is_ok()) {
             // A batch built by the server has no producer sequence, so it is never refused.

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use daybook_types::{Lsn, PartitionId, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
 
 use crate::partition::PartitionCut;
 
@@ -19,16 +20,27 @@ use crate::partition::PartitionCut;
 pub const STEPS_MAX: usize = 131_072;
 /// Changes of partitions that are remembered over all steps.
 const CHANGES_MAX: usize = 262_144;
+/// An update has at most this many steps and changes more than there are partitions.
+const UPDATE_CHANGES_MAX: usize = 256;
 
 /// Partitions at one LSN.
 pub type Cuts = BTreeMap<PartitionId, PartitionCut>;
 
 /// The new cuts of the partitions that an entry changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepChanges {
     pub lsn: Lsn,
     pub time: TimestampMs,
     pub partitions: Vec<(PartitionId, PartitionCut)>,
+}
+
+/// What a copy of the steps needs to reach the LSN `to`.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum StepsUpdate {
+    /// All steps after the end of the copy.
+    Continued { to: Lsn, steps: Vec<StepChanges> },
+    /// The copy is too far behind, or has a deleted partition. It begins again with these partitions.
+    Restarted { to: Lsn, time: TimestampMs, partitions: Cuts },
 }
 
 /// The retained history.
@@ -46,6 +58,8 @@ pub struct Steps {
     changed: VecDeque<PartitionId>,
     partitions: BTreeMap<PartitionId, History>,
     steps_max: usize,
+    /// A copy that ends at this LSN or earlier can have a partition that was deleted.
+    forgot_at: Lsn,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +91,13 @@ impl Steps {
             changed: VecDeque::new(),
             partitions: partitions.map(|(id, cut)| (id, history(cut))).collect(),
             steps_max: STEPS_MAX,
+            forgot_at: Lsn(0),
         }
+    }
+
+    /// An empty copy, for another process. It keeps `steps_max` of the steps that [`Self::follow`] adds.
+    pub fn copy(steps_max: usize) -> Self {
+        Self::new(Lsn(0), std::iter::empty()).with_steps_max(steps_max)
     }
 
     pub(crate) fn with_clock(self, from_time: TimestampMs) -> Self {
@@ -97,8 +117,7 @@ impl Steps {
         (self.at(lsn, None)? == *partitions).then_some(self)
     }
 
-    #[cfg(test)]
-    pub(crate) fn with_steps_max(mut self, steps_max: usize) -> Self {
+    fn with_steps_max(mut self, steps_max: usize) -> Self {
         self.steps_max = steps_max;
         self
     }
@@ -136,6 +155,45 @@ impl Steps {
     /// Removes a deleted partition from all cuts, including earlier ones.
     pub(crate) fn forget(&mut self, partition: PartitionId) {
         self.partitions.remove(&partition);
+        self.forgot_at = self.to;
+    }
+
+    /// The update for a copy that ends at `known`, or that is empty.
+    pub fn update_after(&self, known: Option<Lsn>) -> StepsUpdate {
+        let to = self.to;
+        let continued = known.filter(|known| *known >= self.from && *known > self.forgot_at);
+        match continued.and_then(|known| self.few_steps_after(known)) {
+            Some(steps) => StepsUpdate::Continued { to, steps },
+            None => {
+                let partitions = self.at(to, None).unwrap_or_default();
+                StepsUpdate::Restarted { to, time: self.time_at(to), partitions }
+            }
+        }
+    }
+
+    /// Applies an update to a copy. Updates can arrive in any order, if each is for an LSN that the copy had reached.
+    pub fn follow(&mut self, update: StepsUpdate) {
+        if update.to() < self.to {
+            return;
+        }
+
+        match update {
+            StepsUpdate::Continued { to, steps } => {
+                let known = self.to;
+                for step in steps.into_iter().filter(|step| step.lsn > known) {
+                    self.note(step.lsn, step.time, step.partitions.into_iter());
+                }
+                self.to = to;
+            }
+            StepsUpdate::Restarted { to, time, partitions } => {
+                *self = Self::new(to, partitions.into_iter()).with_clock(time).with_steps_max(self.steps_max);
+            }
+        }
+    }
+
+    /// One partition at an `lsn` within [`Self::range`]. `None` if it did not exist.
+    pub fn partition_at(&self, id: PartitionId, lsn: Lsn) -> Option<&PartitionCut> {
+        self.partitions.get(&id)?.at(lsn)
     }
 
     /// The oldest and the latest LSN for which cuts are available.
@@ -148,19 +206,11 @@ impl Steps {
         if lsn < self.from || lsn > self.to {
             return None;
         }
-        let mut cuts = Cuts::new();
-        let mut add = |id: &PartitionId, history: &History| {
-            if let Some(cut) = history.at(lsn) {
-                cuts.insert(*id, cut.clone());
-            }
-        };
-        match topics {
-            None => self.partitions.iter().for_each(|(id, history)| add(id, history)),
-            Some(topics) => {
-                topics.iter().for_each(|topic| self.of_topic(*topic).for_each(|(id, history)| add(id, history)));
-            }
-        }
-        Some(cuts)
+        let cut_of = |(id, history): (&PartitionId, &History)| Some((*id, history.at(lsn)?.clone()));
+        Some(match topics {
+            None => self.partitions.iter().filter_map(cut_of).collect(),
+            Some(topics) => topics.iter().flat_map(|topic| self.of_topic(*topic)).filter_map(cut_of).collect(),
+        })
     }
 
     /// Changes to `topics` after `after`, one item per LSN in ascending order, at most `max`.
@@ -207,6 +257,21 @@ impl Steps {
         }
     }
 
+    /// `None` if the steps after `known` are larger than a cut of all partitions.
+    fn few_steps_after(&self, known: Lsn) -> Option<Vec<StepChanges>> {
+        let mut room = self.partitions.len() + UPDATE_CHANGES_MAX;
+        let mut changed = self.changed.iter().rev();
+        let mut found = Vec::new();
+        for RecentStep { lsn, time, changes } in self.steps.iter().rev().take_while(|step| step.lsn > known) {
+            room = room.checked_sub(1 + *changes as usize)?;
+            let ids = changed.by_ref().take(*changes as usize);
+            let partitions = ids.filter_map(|id| Some((*id, self.partition_at(*id, *lsn)?.clone()))).collect();
+            found.push(StepChanges { lsn: *lsn, time: *time, partitions });
+        }
+        found.reverse();
+        Some(found)
+    }
+
     fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &History)> {
         let first = PartitionIndex(i32::MIN);
         let last = PartitionIndex(i32::MAX);
@@ -229,6 +294,14 @@ impl Steps {
                 history.after.shrink_to(2 * history.after.len());
             }
         }
+    }
+}
+
+impl StepsUpdate {
+    /// The LSN at which a copy ends after this update.
+    pub fn to(&self) -> Lsn {
+        let (Self::Continued { to, .. } | Self::Restarted { to, .. }) = self;
+        *to
     }
 }
 

@@ -20,6 +20,7 @@ use daybook_command::{
     DropDefinition,
 };
 use daybook_types::{Lsn, TimestampMs};
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::{Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KEY};
@@ -28,13 +29,20 @@ use crate::definition::{Definition, Dependency, PUBLIC_SCHEMA, SQL_ONLY_TOPIC_KE
 pub const DEFINITIONS_MAX: usize = 10_000;
 
 /// Definitions by name and by id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definitions {
     by_name: BTreeMap<String, Arc<Definition>>,
     names: BTreeMap<DefinitionId, String>,
     /// The values of the property [`SQL_ONLY_TOPIC_KEY`], each with the definitions that have it. No set is empty.
     sql_only_topics: BTreeMap<String, BTreeSet<DefinitionId>>,
     /// It always exists, and is not among the others.
+    public_schema: Arc<Definition>,
+}
+
+/// The definitions that have changed, by name. `None` stands for a name that no longer exists.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DefinitionsUpdate {
+    changed: Vec<(String, Option<Arc<Definition>>)>,
     public_schema: Arc<Definition>,
 }
 
@@ -198,21 +206,26 @@ impl Definitions {
 
     /// Carries out one change of the definitions. Returns the names that the change has freed. Apply also checks the
     /// roles and the sequences.
+    ///
+    /// A change that alters no definition leaves the same shared value, so that nothing has to follow it.
     pub fn change(
-        &mut self,
+        self: &mut Arc<Self>,
         change: &DefinitionChange,
         lsn: Lsn,
         time: TimestampMs,
     ) -> Result<Vec<String>, DefinitionRefusal> {
+        let own = Arc::make_mut;
         match change {
-            DefinitionChange::Create(create) => self.create(create, lsn, time)?,
-            DefinitionChange::Alter(alter) => self.alter(alter, lsn)?,
-            DefinitionChange::Drop(drop) => return self.drop(drop),
-            DefinitionChange::Move { name, to } => return self.move_to(name, to),
-            DefinitionChange::SetOwner { name, owner, .. } => self.set_owner(name, owner.as_deref())?,
-            DefinitionChange::Grant { name, grantee, privileges, .. } => self.grant(name, grantee, privileges)?,
-            DefinitionChange::Revoke { name, grantee, privileges } => self.revoke(name, grantee, privileges)?,
-            DefinitionChange::SetProperty { name, key, value, .. } => self.set_property(name, key, value.as_deref())?,
+            DefinitionChange::Create(create) => own(self).create(create, lsn, time)?,
+            DefinitionChange::Alter(alter) => own(self).alter(alter, lsn)?,
+            DefinitionChange::Drop(drop) => return own(self).drop(drop),
+            DefinitionChange::Move { name, to } => return own(self).move_to(name, to),
+            DefinitionChange::SetOwner { name, owner, .. } => own(self).set_owner(name, owner.as_deref())?,
+            DefinitionChange::Grant { name, grantee, privileges, .. } => own(self).grant(name, grantee, privileges)?,
+            DefinitionChange::Revoke { name, grantee, privileges } => own(self).revoke(name, grantee, privileges)?,
+            DefinitionChange::SetProperty { name, key, value, .. } => {
+                own(self).set_property(name, key, value.as_deref())?
+            }
             DefinitionChange::SetSequence { name, .. } => _ = self.existing(name)?,
             DefinitionChange::ExpectId { name, id } => {
                 expect(name, self.get(name).is_some_and(|found| found.id == *id))?
@@ -233,8 +246,23 @@ impl Definitions {
 
     /// The names whose definitions are not the same in `other`, or exist only in one of the two.
     pub fn differences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
-        let changed = self.all().filter(|own| other.get(&own.name) != Some(*own));
-        changed.chain(other.all().filter(|each| self.get(&each.name).is_none())).map(|each| &each.name)
+        let pairs = self.all().merge_join_by(other.all(), |own, other| own.name.cmp(&other.name));
+        let changed = pairs.filter(|pair| !pair.as_ref().both().is_some_and(|(own, other)| own == other));
+        changed.map(|pair| &pair.into_left().name)
+    }
+
+    /// What a copy of `earlier` needs to become equal to these definitions.
+    pub fn update_for(&self, earlier: &Self) -> DefinitionsUpdate {
+        let changed = earlier.differences(self).map(|name| (name.clone(), self.get(name).cloned())).collect();
+        DefinitionsUpdate { changed, public_schema: Arc::clone(&self.public_schema) }
+    }
+
+    /// Applies the result of [`Self::update_for`]. The other definitions stay shared with the earlier copies.
+    pub fn follow(&mut self, update: DefinitionsUpdate) {
+        // A renamed definition keeps its id, so all former names are removed first.
+        update.changed.iter().for_each(|(name, _)| self.remove(name));
+        update.changed.into_iter().filter_map(|(_, new)| new).for_each(|new| self.restore(Arc::unwrap_or_clone(new)));
+        self.public_schema = update.public_schema;
     }
 
     fn remove(&mut self, name: &str) {

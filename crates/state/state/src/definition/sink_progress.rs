@@ -32,6 +32,16 @@ pub struct SinkProgress {
     changed: BTreeSet<(String, u64)>,
 }
 
+/// The last requests of users since this process began, by the names of the sinks.
+pub type SinkRequests = BTreeMap<String, SinkRequest>;
+
+/// The fields of a [`StoredSink`] with which users ask the sink for something.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkRequest {
+    pub flush: Lsn,
+    pub parked_edited: Lsn,
+}
+
 /// What [`SinkChange`] has stored about one sink.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Codec)]
 #[codec(version = FORMAT_VERSION)]
@@ -65,6 +75,12 @@ pub struct StoredSink {
 pub struct StoredParkedRow {
     pub row: Bytes,
     pub is_retried: bool,
+}
+
+impl StoredSink {
+    pub fn request(&self) -> SinkRequest {
+        SinkRequest { flush: self.flush_requested, parked_edited: self.parked_edited }
+    }
 }
 
 impl SinkProgress {

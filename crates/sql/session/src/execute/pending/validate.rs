@@ -10,7 +10,6 @@
 //! its `changes` also include what follows for dependent views. Each change is tried on a copy of the current catalog.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use daybook_auth::{Operation, Resource};
 use daybook_command::{AlterDefinition, CreateDefinition, DefinitionChange, DefinitionKind, DropDefinition};
@@ -38,7 +37,7 @@ pub(super) fn validate(
     pending: &[Pending],
     draft: &Draft,
 ) -> Result<BTreeMap<String, Lsn>, SqlError> {
-    let mut trial = SqlCatalog::clone(&session.shared.definitions());
+    let mut trial = session.shared.definitions();
     let expected = draft.expected(&trial).map_err(|error| refusal(&error))?;
     authorize_changes(session, pending)?;
     // Access rules apply to names, so a rename must not escape a rule that denies something.
@@ -76,7 +75,9 @@ pub(super) fn validate(
     }
 
     // A materialized view or a sink must not gain or lose an input that its owner may not read.
-    refuse_changed_denied_inputs(&session.privileges, &Arc::new(trial))?;
+    if draft.alters_definitions() {
+        refuse_changed_denied_inputs(&session.privileges, &trial)?;
+    }
     Ok(expected)
 }
 

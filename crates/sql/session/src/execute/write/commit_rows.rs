@@ -144,9 +144,13 @@ pub(crate) fn add_topic_changes(
     may_stall_readers: bool,
     rows: &mut RowChanges,
 ) -> Result<(), SqlError> {
+    if !draft.alters_definitions() {
+        return Ok(());
+    }
+
     // Other sessions can have defined tables since the draft began.
     let before = session.shared.definitions();
-    let mut after = SqlCatalog::clone(&before);
+    let mut after = Arc::clone(&before);
     for change in draft.changes() {
         after.change(change, UNCOMMITTED, Default::default()).map_err(|error| refusal(&error))?;
     }

@@ -80,11 +80,8 @@ impl Live<'_> {
         // Asking for one cut more than the limit shows whether the limit is exceeded.
         let cuts = if can_step { self.input.next_cuts(steps_max + 1) } else { None };
 
-        let has_marks = self.input.sink_marks.refresh(&self.context.shared);
-        // The log has advanced meanwhile, so the cuts can include an entry that has changed the definitions. The links
-        // are therefore checked again after the cuts were read.
-        if !has_marks || !self.context.shared.current_links().is_some_and(|current| Arc::ptr_eq(&current, &links)) {
-            return Ok(false);
+        if let Some(has_more) = self.interruption(&links) {
+            return Ok(has_more);
         }
         // An erasure replaces the view by a new state, and can switch to it only while both states advance. So a view
         // with erased rows does not wait for its sink.
@@ -117,9 +114,8 @@ impl Live<'_> {
             }
             None => {
                 let cut = self.input.next_stop(self.phase).unwrap_or_else(|| self.context.shard.cut_of(&topics));
-                let has_marks = self.input.sink_marks.refresh(&self.context.shared);
-                if !has_marks || !Arc::ptr_eq(&links.definitions, &self.context.shard.definitions()) {
-                    return Ok(false);
+                if let Some(has_more) = self.interruption(&links) {
+                    return Ok(has_more);
                 }
                 let cut = self.input.sink_batch_ends(cut.lsn, self.phase).next().unwrap_or(cut);
 
@@ -135,6 +131,16 @@ impl Live<'_> {
                 self.advance(Goal { cut: &cut, skips_lsns }, Vec::new())?;
                 Ok(true)
             }
+        }
+    }
+
+    /// Call it after cuts were read, because they can include an entry that has changed the definitions or added a mark.
+    /// `None` if the pass can continue with `links`. Otherwise it says whether the next pass can begin at once.
+    fn interruption(&mut self, links: &Arc<Links>) -> Option<bool> {
+        let has_marks = self.input.sink_marks.refresh(&self.context.shared);
+        match self.context.shared.current_links() {
+            Some(current) if Arc::ptr_eq(&current, links) => (!has_marks).then_some(false),
+            current => Some(current.is_some()),
         }
     }
 

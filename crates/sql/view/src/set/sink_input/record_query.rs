@@ -21,6 +21,7 @@ use daybook_record::DecodedRecords;
 use daybook_table::{ChunkReader, Decoded, Decoder, HiddenEvents, RecordFault, Relation};
 use daybook_text::sqlstate;
 use daybook_types::{Offset, PartitionId};
+use parking_lot::Mutex;
 
 use super::keys::batch_of;
 use crate::maintain::runner::catching_panics;
@@ -43,8 +44,9 @@ pub struct RecordQuery {
     /// The events that were already deleted or truncated when the sink was created. They are omitted.
     hidden: Option<HiddenEvents>,
     chunks: LogChunks,
-    open_chunks: BTreeMap<PartitionId, ChunkReader>,
-    dataflow: Dataflow,
+    /// These two locks are never taken. They let a sink move to another thread while it refers to its plan.
+    open_chunks: Mutex<BTreeMap<PartitionId, ChunkReader>>,
+    dataflow: Mutex<Dataflow>,
     schema: SchemaRef,
     /// A query that ends the process is suspended, like that of a view. The query runs under this account, which names
     /// it as the work in progress.
@@ -85,9 +87,9 @@ impl RecordQuery {
             table: compiled.table_of_input(0).cloned(),
             hidden,
             chunks: views.log_chunks().clone(),
-            open_chunks: BTreeMap::new(),
+            open_chunks: Mutex::default(),
             schema: nullable(&compiled.schema(&dataflow)),
-            dataflow,
+            dataflow: Mutex::new(dataflow),
             account: Account::open(Owner::View { id, name: sink.view_name(), is_planning: false }),
         }))
     }
@@ -115,7 +117,7 @@ impl RecordQuery {
         let mut found = self.map(decoded)?;
         for RecordFault { record, values, .. } in faults {
             // The conditions of the query can exclude the row by its other values.
-            if !self.dataflow.affected_by_input(SourceId(0), &values).map_err(failed)?.is_empty() {
+            if !self.dataflow.get_mut().affected_by_input(SourceId(0), &values).map_err(failed)?.is_empty() {
                 let shown = format!(r#"{{"partition":{},"offset":{}}}"#, partition.index.0, record.offset);
                 found.failures.insert(record.offset, (shown, record.reason));
             }
@@ -136,16 +138,16 @@ impl RecordQuery {
 
         let next = reader.next_offset();
         if !reader.is_at_end() {
-            self.open_chunks.insert(partition, reader);
+            self.open_chunks.get_mut().insert(partition, reader);
         }
         Ok(Some((self.map(decoded)?, next)))
     }
 
     /// An open chunk is checked again for each read, because its records can have been removed or erased since.
     fn chunk_at(&mut self, (partition, cut): (PartitionId, &PartitionCut), next: Offset) -> Option<ChunkReader> {
-        let open = self.open_chunks.remove(&partition);
+        let open = self.open_chunks.get_mut().remove(&partition);
         // A chunk has the hidden events too.
-        if self.open_chunks.len() >= OPEN_CHUNKS_MAX || self.hidden.is_some() {
+        if self.open_chunks.get_mut().len() >= OPEN_CHUNKS_MAX || self.hidden.is_some() {
             return None;
         }
 
@@ -155,12 +157,12 @@ impl RecordQuery {
     }
 
     fn map(&mut self, decoded: Decoded) -> Result<RecordRows, SqlError> {
-        let step = || daybook_account::run_step(|| self.dataflow.map_rows(decoded.rows)).map_err(failed);
+        let step = || daybook_account::run_step(|| self.dataflow.get_mut().map_rows(decoded.rows)).map_err(failed);
         let output = self.account.run(|| catching_panics(step))?;
 
         // `map_rows` uses the weight of each output row and failure for the number of its input row, counted from 1.
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];
-        let failures = self.dataflow.take_failures().into_iter();
+        let failures = self.dataflow.get_mut().take_failures().into_iter();
         Ok(RecordRows {
             rows: batch_of(&self.schema, output.rows.columns().to_vec(), output.len()).map_err(failed)?,
             offsets: output.weights.into_iter().map(offset_of).collect(),

@@ -16,8 +16,8 @@
 //! `follow_definitions` does this:
 //!
 //! 1. `continue_unchanged` renews the links of all relations that the change does not affect, so that they advance.
-//! 2. `plan_changed` plans each relation whose `Basis` has changed, inputs first. The running relations are not locked
-//!    meanwhile.
+//! 2. The further steps visit only the relations that are connected with a changed definition (`Visited`). `plan_changed`
+//!    plans each of them whose `Basis` has changed, inputs first. The running relations are not locked meanwhile.
 //! 3. `update` keeps each run whose plan and options are the same. Otherwise it closes the run, and starts another one
 //!    with the same directory. A relation that only other members keep (`Presence::Elsewhere`) is planned, but not run.
 //! 4. If the binding says that a new state `replaces` an old one, the old view stays readable for a minute, for the
@@ -92,6 +92,9 @@ struct Basis {
     shapes: BTreeMap<String, Arc<Shape>>,
 }
 
+/// The names of the relations that one round examines, before and after the change. `None` stands for all.
+struct Visited(Option<BTreeSet<String>>);
+
 impl Inner {
     pub(super) fn follow_definitions(&self) {
         let _following = self.following.lock();
@@ -125,19 +128,23 @@ impl Inner {
     fn follow(&self, definitions: Arc<SqlCatalog>, placement: Placement, released: &BTreeSet<DefinitionId>) {
         let presences = self.presences(&definitions, &placement, released);
         let elsewhere = presences.iter().filter(|(_, presence)| **presence == Presence::Elsewhere);
-        *self.elsewhere.lock() = elsewhere.map(|(id, _)| *id).collect();
+        let elsewhere = BTreeSet::from_iter(elsewhere.map(|(id, _)| *id));
+        let has_moved = std::mem::replace(&mut *self.elsewhere.lock(), elsewhere.clone()) != elsewhere;
+        let visited = if has_moved { Visited(None) } else { self.visited(&definitions, &placement, &presences) };
+        let relations = stored_relations(&definitions, &visited);
 
-        let mut plans = self.plan_changed(&definitions);
+        let mut plans = self.plan_changed(&definitions, &relations, &visited);
         let set = &mut *self.running.lock();
         if set.is_closed {
             return;
         }
 
         set.placement = Arc::new(placement);
-        let running = std::mem::take(&mut set.views).into_values();
-        let mut by_state: BTreeMap<_, _> = running.map(|running| (state_name(&running.dir), running)).collect();
+        let running = set.views.extract_if(.., |name, _| visited.includes(name));
+        let mut by_state: BTreeMap<_, _> = running.map(|(_, running)| (state_name(&running.dir), running)).collect();
+        set.views.values().for_each(|running| running.shared.renew_links(definitions.stored()));
         let mut new_links = Vec::new();
-        for (view, binding) in stored_relations(&definitions) {
+        for (view, binding) in relations {
             let view = &view;
             let known = binding.state().and_then(|state| by_state.remove(state));
             let presence = presences[&view.id];
@@ -179,6 +186,30 @@ impl Inner {
         set.ending.retain(|job| !job.is_finished());
     }
 
+    /// The relations that can need another plan or other links than they have.
+    fn visited(
+        &self,
+        definitions: &SqlCatalog,
+        placement: &Placement,
+        presences: &BTreeMap<DefinitionId, Presence>,
+    ) -> Visited {
+        let set = self.running.lock();
+        let Some(before) = set.definitions.as_ref().filter(|_| *set.placement == *placement) else {
+            return Visited(None);
+        };
+
+        let is_settled = |running: &Running| {
+            let presence = running.shared.links().id.and_then(|id| presences.get(&id));
+            presence == Some(&running.shared.presence())
+                && running.planned.as_ref().is_some_and(|planned| planned.has_enums_of(definitions))
+        };
+        let unsettled = set.views.iter().filter(|(_, running)| !is_settled(running)).map(|(name, _)| name);
+        let changed = Vec::from_iter(before.differences(definitions).chain(unsettled).map(String::as_str));
+
+        let connected = [&**before, definitions].map(|catalog| catalog.connected_with(changed.iter().copied()));
+        Visited(Some(connected.into_iter().flatten().map(str::to_owned).collect()))
+    }
+
     /// Whether the view `name` runs with the current definitions of itself and of everything that it reads.
     pub(super) fn is_current(&self, name: &str) -> bool {
         self.continue_unchanged();
@@ -207,25 +238,32 @@ impl Inner {
             let tables = links.columns.tables.iter().filter_map(|table| Some(&table.present(&definitions)?.name));
             let is_affected =
                 links.upstreams.iter().map(|link| &link.name).chain(tables).any(|name| !unchanged.contains(name));
-            if !is_affected && !Arc::ptr_eq(&links.definitions, definitions.stored()) {
-                view.set_links(Links { definitions: Arc::clone(definitions.stored()), ..Links::clone(&links) });
+            if !is_affected {
+                view.renew_links(definitions.stored());
             }
         }
     }
 
     /// Plans the views that do not run with a current plan. Returns the plans by the names of the views.
-    fn plan_changed(&self, definitions: &Arc<SqlCatalog>) -> BTreeMap<String, NewPlan> {
+    fn plan_changed(
+        &self,
+        definitions: &Arc<SqlCatalog>,
+        relations: &[(Arc<CatalogItem>, Binding)],
+        visited: &Visited,
+    ) -> BTreeMap<String, NewPlan> {
         let basis_of = |running: &Running| {
             let (state, shape) = running.shape()?;
             let planned = running.planned.as_ref().filter(|planned| planned.has_enums_of(definitions))?;
             Some((state, (planned.basis.clone(), shape)))
         };
-        let mut by_state: BTreeMap<_, _> = self.running.lock().views.values().filter_map(basis_of).collect();
+        let set = self.running.lock();
+        let running = set.views.iter().filter(|(name, _)| visited.includes(name));
+        let mut by_state: BTreeMap<_, _> = running.filter_map(|(_, running)| basis_of(running)).collect();
+        drop(set);
 
         let mut plans = BTreeMap::new();
         let mut by_name = BTreeMap::<String, (String, Arc<Shape>)>::new();
-        for (view, binding) in stored_relations(definitions) {
-            let view = &view;
+        for (view, binding) in relations {
             let state = binding.state().unwrap_or_default();
             let shapes = binding.results().filter_map(|name| by_name.get(name).cloned()).collect();
             let retain = retain_of(view).map(str::to_owned);
@@ -238,7 +276,7 @@ impl Inner {
             let shape = match by_state.remove(state).filter(|(known, _)| *known == basis) {
                 Some((_, shape)) => Some(shape),
                 None => {
-                    let plan = self.plan_in_account(basis, view, &binding, definitions);
+                    let plan = self.plan_in_account(basis, view, binding, definitions);
                     let shape = plan.as_ref().ok().map(|(planned, _)| Arc::clone(&planned.shape));
                     plans.insert(view.name.clone(), plan);
                     shape
@@ -533,11 +571,19 @@ impl Set {
     }
 }
 
-/// The tables with keys, and then the materialized views, each after those that it reads.
-fn stored_relations(definitions: &SqlCatalog) -> Vec<(Arc<CatalogItem>, Binding)> {
-    let tables = definitions.all().filter(|table| table.is_stored_table());
+impl Visited {
+    fn includes(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|names| names.contains(name))
+    }
+}
+
+/// The visited tables with keys, and then the visited materialized views, each after those that it reads.
+fn stored_relations(definitions: &SqlCatalog, visited: &Visited) -> Vec<(Arc<CatalogItem>, Binding)> {
+    let tables = definitions.all().filter(|table| visited.includes(&table.name) && table.is_stored_table());
     let tables = tables.map(|table| (Arc::clone(table), Binding::of_table(table)));
-    let views = definitions.inputs_first().into_iter().filter(|view| view.kind == DefinitionKind::MaterializedView);
+    let is_view =
+        |view: &Arc<CatalogItem>| view.kind == DefinitionKind::MaterializedView && visited.includes(&view.name);
+    let views = definitions.inputs_first().into_iter().filter(is_view);
     tables.chain(views.map(|view| (Arc::clone(&view), Binding::of(&view)))).collect()
 }
 

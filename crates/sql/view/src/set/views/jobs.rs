@@ -19,6 +19,7 @@ use daybook_account::{Account, Interruption, Owner};
 use daybook_sql_catalog::CatalogItem;
 use daybook_table::TableDefinition;
 use daybook_types::Lsn;
+use daybook_world::Job;
 use parking_lot::Mutex;
 
 use super::{Inner, Running, StateStart};
@@ -26,7 +27,6 @@ use crate::maintain::run_context::RunContext;
 use crate::maintain::runner::Runner;
 use crate::plan::compiled::Compiled;
 use crate::relation::{Registration, RunStatus, Stop, StoredRelation};
-use crate::resources::pool::Job;
 use crate::store::state_dir::{remove_dir, remove_state, state_name};
 use crate::types::definition::ViewDefinition;
 use crate::types::invalid_and_late_records::RejectedRecords;
@@ -119,7 +119,7 @@ impl Inner {
 
         let account = Account::open(owner);
         let temporary_dir = is_temporary.then(|| dir.clone());
-        let job = self.pool.spawn(account.clone(), async move {
+        let job = self.spawn(account.clone(), async move {
             earlier_job.into_iter().for_each(Job::join);
             Runner::new(context).run().await;
             temporary_dir.inspect(|dir| remove_dir(dir));
@@ -134,10 +134,16 @@ impl Inner {
         shared.hold.release();
         account.inspect(|account| account.interrupt(Interruption::Ended));
 
-        self.pool.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
+        self.spawn(Account::open(Owner::TemporaryView { subscription: None }), async move {
             job.into_iter().for_each(Job::join);
             shared.states.withdraw();
             remove_state(&dir);
         })
+    }
+
+    /// Each turn of `work` runs in `account`, to which its memory is attributed.
+    fn spawn(&self, account: Account, work: impl Future<Output = ()> + Send + 'static) -> Job {
+        let mut work = Box::pin(work);
+        self.pool.spawn(std::future::poll_fn(move |context| account.run(|| work.as_mut().poll(context))))
     }
 }

@@ -15,7 +15,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use daybook_handle::{Definitions, ShardClient};
+use daybook_query::STACK_BYTES;
 use daybook_sql_catalog::CatalogReader;
+use daybook_types::TopicId;
+use daybook_world::{Job, Pool};
 use futures::future::{Either, select};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -25,8 +28,7 @@ use crate::relation::Stop;
 use crate::relation::links::REPLACED_KEPT;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
-use crate::resources::pool::{Job, Pool};
-use crate::resources::wake_ups::WakeUps;
+use crate::resources::wake_ups::{TopicWatch, WakeUps};
 use crate::set::erasure::follow_erasures;
 use crate::set::views::Views;
 use crate::switch::Switches;
@@ -39,9 +41,10 @@ impl Views {
     pub async fn start(shard: ShardClient, dir: PathBuf, options: ViewOptions) -> Result<Self, ViewsError> {
         let memory = MemoryBudget::new(options.memory_bytes_max);
         let definitions = CatalogReader::new(shard.clone());
+        let pool = Pool::start("view pool", STACK_BYTES).map_err(ViewsError::Thread)?;
         let inner = Arc::new(Inner {
-            pool: Pool::start().map_err(ViewsError::Thread)?,
-            wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory)).map_err(ViewsError::Thread)?,
+            wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory), &pool).map_err(ViewsError::Thread)?,
+            pool,
             memory,
             node: shard.node(),
             started: shard.applied(),
@@ -83,6 +86,11 @@ impl Views {
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner, draft: None })
+    }
+
+    /// Watches one topic for a reader that is not a relation. The writes to other topics do not wake it.
+    pub fn watch_topic(&self, topic: TopicId) -> TopicWatch {
+        self.inner.wake_ups.watch_topic(topic)
     }
 
     /// Checkpoints and stops all views.

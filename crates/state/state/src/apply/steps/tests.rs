@@ -88,3 +88,37 @@ fn memory_does_not_grow_when_one_partition_after_another_is_busy() {
         assert!(steps.steps.capacity() <= KEPT);
     }
 }
+
+proptest::proptest! {
+    /// Each action is an entry that changes some partitions, a deletion, or an update that arrives at once or later.
+    #[test]
+    fn a_copy_has_the_cuts_of_its_original(actions in proptest::collection::vec((0..8_u8, 0..16_u8), 1..400)) {
+        let mut original = Steps::new(Lsn(1), std::iter::empty()).with_steps_max(20);
+        let mut copy = Steps::copy(10);
+        copy.follow(original.update_after(None));
+        let mut delayed = None;
+
+        for (action, topics) in actions {
+            let lsn = original.range().1.next();
+            match action {
+                0 => delayed = Some(original.update_after(Some(copy.range().1))),
+                1 => delayed.take().into_iter().for_each(|update| copy.follow(update)),
+                2 => {
+                    copy.follow(original.update_after(Some(copy.range().1)));
+                    assert_eq!(copy.range().1, original.range().1);
+                    for lsn in (copy.range().0.max(original.range().0).0..lsn.0).map(Lsn) {
+                        assert_eq!((copy.at(lsn, None), copy.time_at(lsn)), (original.at(lsn, None), original.time_at(lsn)));
+                    }
+                }
+                3 => {
+                    original.forget(id(topics % 4));
+                    original.note(lsn, TimestampMs::NONE, std::iter::empty());
+                }
+                _ => {
+                    let changes = (0..4).filter(|topic| topics & (1 << topic) != 0).map(|topic| (id(topic), cut(lsn.0 as i64)));
+                    original.note(lsn, TimestampMs(lsn.0 as i64 / 3), changes);
+                }
+            }
+        }
+    }
+}
