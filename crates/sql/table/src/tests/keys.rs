@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::decoding::{decoder, partition, reasons, record, rows};
 use crate::decode::Decoded;
-use crate::{Change, LastRecords, TableDefinition};
+use crate::{Change, LastRecords, TableDefinition, Wanted};
 
 fn last_records(sql: &str) -> LastRecords {
     let table = TableDefinition::parse(sql).unwrap();
@@ -314,7 +314,7 @@ fn deletions_outlast_erasures_without_their_keys() {
         while last.copy_keys(&old, &mut keys, erasures).unwrap().is_some() {}
         assert!(last.keys().all(|key| !key.unwrap().ends_with(b"ann")));
     }
-    let found = last.find(&[Bytes::from_static(b"ann")]).unwrap().into_versions();
+    let found = last.find(&[Bytes::from_static(b"ann")], Wanted::Positions).unwrap().into_versions();
     assert_eq!(found[0][0].offset, Offset(5));
 
     // A transaction that was open since before the deletion, a new row, and an older record in another partition.
