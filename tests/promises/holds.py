@@ -181,8 +181,6 @@ def test_a_view_that_compaction_passes_fails_its_readers():
         rates.configure("min.cleanable.dirty.ratio=0")
         wait_until("compaction", lambda: rates.fill() and app.sql("SELECT count(*) FROM records('rates') WHERE key = 'eur'") == [(1,)])
 
-        # Until it restarts, the SQL process has the recent records in memory.
-        app.restart()
         app.sql("ALTER TABLE payments SKIP INVALID RECORDS")
         assert "compacted" in str(app.refusal("SELECT * FROM paid"))
 

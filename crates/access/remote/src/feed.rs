@@ -152,7 +152,7 @@ fn small_appends(all: &Steps, update: &StepsUpdate, counters: ChangeCounters) ->
     if steps.len() <= STEPS_WITH_BATCHES_MAX { small.collect() } else { Vec::new() }
 }
 
-/// A number that increases with each trim and each erasure.
+/// A number that increases with each trim, compaction and erasure.
 fn removals(counters: ChangeCounters) -> u64 {
-    counters.trim_count() + counters.version(Metadata::Erasures)
+    counters.trim_count() + counters.compaction_count() + counters.version(Metadata::Erasures)
 }

@@ -15,8 +15,9 @@ use daybook_types::{Lsn, TopicId};
 /// The indexes of the counters. The LSN of the last applied entry is first, and one for each [`Metadata`] follows.
 const APPLIED: usize = 0;
 const TRIMS: usize = Metadata::Members as usize + 1;
+const COMPACTIONS: usize = TRIMS + 1;
 /// Not 0 if the entry that is being applied must wake the reader.
-const WAKES_READER: usize = TRIMS + 1;
+const WAKES_READER: usize = COMPACTIONS + 1;
 /// A flag for each counter of topics. These are the only values that the reader writes.
 const FIRST_WATCHED: usize = WAKES_READER + 1;
 const FIRST_TOPIC: usize = FIRST_WATCHED + TOPIC_COUNTERS;
@@ -64,6 +65,11 @@ impl ChangeCounters {
         self.0[TRIMS].load(Ordering::Acquire)
     }
 
+    /// A counter that increases before any partition is compacted.
+    pub fn compaction_count(self) -> u64 {
+        self.0[COMPACTIONS].load(Ordering::Acquire)
+    }
+
     /// Selects the topics whose changes wake the reader. A concurrent change either wakes it, or is visible to its next
     /// call of [`Self::may_have_changed`].
     pub fn watch_only(self, topics: &[TopicId]) {
@@ -88,6 +94,10 @@ impl ChangeCounters {
     pub(crate) fn note_trim(self) {
         self.0[WAKES_READER].store(1, Ordering::Relaxed);
         self.0[TRIMS].fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn note_compaction(self) {
+        self.0[COMPACTIONS].fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn note_applied(self, lsn: Lsn) {

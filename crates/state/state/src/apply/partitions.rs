@@ -171,6 +171,7 @@ impl ShardState {
 
         let bounds = partition.compact(compacted, time, grace_ms)?;
         self.derived.removals.write().of(id.topic).compacted = lsn;
+        self.derived.counters.get().inspect(|counters| counters.note_compaction());
         Ok(bounds)
     }
 
