@@ -56,6 +56,8 @@ pub(crate) struct Live<'a> {
     lacks_column: bool,
     pace: Pace,
     ticked: Instant,
+    /// When its input has last changed. `None` if it has been idle since, and has freed its memory.
+    changed_at: Option<Instant>,
 }
 
 impl Live<'_> {
@@ -77,6 +79,7 @@ impl Live<'_> {
             self.tick();
             self.checkpoint_if_input_compacted()?;
             self.fit_memory_share()?;
+            self.evict_if_idle()?;
             // If input was removed before this member read it, this fails so that the state of a member that has missed
             // less is copied.
             self.input.prefer_better_state()?;
@@ -89,6 +92,7 @@ impl Live<'_> {
         let shared = &self.context.shared;
         let has_timed_work = !self.phase.is_exact()
             || !self.state.is_stored()
+            || self.awaits_idle_eviction()
             || self.due().is_some()
             || self.output.has_work()
             || self.output.has_erased_data()

@@ -351,6 +351,9 @@ impl Live<'_> {
     pub(super) fn run_operators(&mut self, goal: Goal<'_>, step: &mut StepBuffer) -> Result<(), RunError> {
         let _measured = self.context.measure(Work::Result);
         let is_partial = self.is_input_full(step) || self.state.dataflow().has_deferred_input();
+        if !step.inputs.is_empty() {
+            self.changed_at = Some(Instant::now());
+        }
         step.records = 0;
         step.input_bytes = 0;
         let changes = self.state.step(std::mem::take(&mut step.inputs)).map_err(|error| match error {

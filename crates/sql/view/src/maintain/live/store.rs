@@ -11,11 +11,12 @@
 //!
 //! A checkpoint is due after an interval, or earlier if much is unstored (*dirty*), or if the input since the last one
 //! may soon be unavailable (`Unstored::OnlyCopy`). Only what is stored can be evicted from memory. A relation that
-//! exceeds its share therefore takes a checkpoint, and then evicts its largest parts first.
+//! exceeds its share therefore takes a checkpoint, and then evicts its largest parts first. One whose input has
+//! paused evicts all but a little, so that the memory of a load returns to the system.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use daybook_dataflow::Work;
 use daybook_kv::TablesBatch;
@@ -41,6 +42,9 @@ use crate::types::status::ViewState;
 const EVICTIONS_MAX: usize = 10;
 /// Less than this is not worth a checkpoint or a file.
 const WRITE_BYTES_MIN: usize = 64 * 1024;
+/// A relation that has not changed for [`IDLE_TIME_MIN`] keeps at most this much of what it has stored.
+const IDLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+const IDLE_TIME_MIN: Duration = Duration::from_secs(10);
 
 /// The memory of a relation that it can free without a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -126,6 +130,7 @@ impl<'a> Live<'a> {
             lacks_column: false,
             pace: Default::default(),
             ticked: Instant::now(),
+            changed_at: Some(Instant::now()),
         })
     }
 
@@ -254,11 +259,28 @@ impl<'a> Live<'a> {
 
     /// Evicts what is stored, starting with the largest part, until the relation fits into its share.
     pub(super) fn fit_memory_share(&mut self) -> Result<(), RunError> {
-        let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
         // `claim` reports the present size to the budget of all relations, and returns the share of this one.
         let bytes_max = self.context.memory.claim(self.memory_bytes());
         // A range that loses its chunks is expensive to write again, so the other parts are evicted first.
         self.output.maintain_chunks(bytes_max / 2);
+        self.evict_down_to(bytes_max)
+    }
+
+    /// Whether [`Self::evict_if_idle`] will free memory, unless the relation changes again.
+    pub(super) fn awaits_idle_eviction(&self) -> bool {
+        self.changed_at.is_some() && self.memory_bytes() > IDLE_BYTES_MAX
+    }
+
+    pub(super) fn evict_if_idle(&mut self) -> Result<(), RunError> {
+        let is_stored = self.state.is_stored();
+        match self.changed_at.take_if(|changed_at| is_stored && changed_at.elapsed() >= IDLE_TIME_MIN) {
+            Some(_) => self.evict_down_to(IDLE_BYTES_MAX + self.unevictable_bytes()),
+            None => Ok(()),
+        }
+    }
+
+    fn evict_down_to(&mut self, bytes_max: usize) -> Result<(), RunError> {
+        let mut parts = MemoryPart::ALL.map(|part| (part, self.bytes_of(part)));
         let mut remaining = self.unevictable_bytes();
 
         for _ in 0..EVICTIONS_MAX {
