@@ -162,3 +162,35 @@ def test_a_deletion_is_not_older_than_the_record_that_it_replaces():
         app.sql("DELETE FROM prices WHERE price = 5 AND id + 0 = 1", "DELETE FROM prices WHERE id = 2", "UPDATE prices SET price = 6 WHERE id = 3")
         times = app.sql("SELECT (extract(epoch FROM timestamp) * 1000)::bigint FROM records('prices') ORDER BY \"offset\"")
         assert times == [(future_ms + id,) for id in (1, 2, 3)] * 2
+
+
+def test_many_deletions_follow_the_partitions_and_timestamps_of_their_records():
+    future_ms = (int(time.time()) + 1800) * 1000
+    with Deployment() as app:
+        producer = Producer({"bootstrap.servers": app.addresses["kafka"]})
+        for topic, partitions, timestamp in (("plain", 1, 0), ("early", 1, future_ms), ("moved", 3, 0)):
+            app.run("topic", "create", topic, f"--partitions={partitions}")
+            app.sql(f"CREATE TABLE {topic} (id int PRIMARY KEY) FROM TOPIC {topic} ENVELOPE UPSERT",
+                    f"CREATE MATERIALIZED VIEW count_{topic} AS SELECT count(*) FROM {topic}")
+            for id in range(300):
+                producer.produce(topic, f'{{"id":{id}}}', str(id), partition=partitions - 1, timestamp=timestamp)
+            assert producer.flush(WAIT_MS_MAX / 1000) == 0
+
+            app.expect(f"SELECT * FROM count_{topic}", [(300,)])
+            app.sql(f"TRUNCATE {topic}")
+            app.expect(f"SELECT * FROM count_{topic}", [(0,)])
+            app.expect(f"""SELECT count(*) FROM records('{topic}') old JOIN records('{topic}') new USING (key, partition)
+                           WHERE old.value IS NOT NULL AND new.value IS NULL AND new.timestamp >= old.timestamp""", [(300,)])
+
+
+def test_an_idle_table_frees_its_memory_and_still_takes_changes():
+    memory_mib = "SELECT memory_bytes / 1048576 FROM daybook.tables WHERE name = 'pages'"
+    with Deployment() as app:
+        app.sql("CREATE TABLE pages (id int PRIMARY KEY, body text)",
+                "CREATE MATERIALIZED VIEW size AS SELECT count(*), sum(length(body)) FROM pages",
+                "INSERT INTO pages SELECT i, repeat('a', 20000) FROM generate_series(1, 1500) i")
+        app.expect("SELECT * FROM size", [(1500, 30_000_000)])
+        wait_until("the table has freed its memory", lambda: app.sql(memory_mib)[0][0] <= 16, 60)
+
+        app.sql("UPDATE pages SET body = 'b' WHERE id <= 100", "DELETE FROM pages WHERE id > 1400")
+        app.expect("SELECT * FROM size", [(1400, 26_000_100)])

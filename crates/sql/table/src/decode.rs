@@ -276,3 +276,12 @@ impl Rejected {
         }
     }
 }
+
+/// The index of the element of `items` that has `offset`. Their offsets must ascend, and usually have no gaps.
+pub(crate) fn find_offset<T>(items: &[T], offset: Offset, offset_of: impl Fn(&T) -> Offset) -> Option<usize> {
+    let without_gaps = usize::try_from(offset.0 - offset_of(items.first()?).0).ok()?;
+    if items.get(without_gaps).is_some_and(|item| offset_of(item) == offset) {
+        return Some(without_gaps);
+    }
+    items.binary_search_by_key(&offset, offset_of).ok()
+}

@@ -90,7 +90,7 @@ use self::packing::Packing;
 use self::reading::KeyVersions;
 pub use self::shared_rows::CommittedRows;
 use crate::PrimaryKeyFormat;
-use crate::decode::{Change, Decoded, Decoder, Rejected};
+use crate::decode::{Change, Decoded, Decoder, Rejected, find_offset};
 use crate::definition::TableDefinition;
 use crate::error::RelationError;
 use crate::relation::Relation;
@@ -543,7 +543,8 @@ impl LastRecords {
         {
             // An update of a row without a key removes the previous row first. Its rejection is about the new row.
             let is_rejected = (row.is_some() || !is_copy) && without_change.remove(&offset);
-            let row = (row.is_some() || is_rejected).then(|| records.partition_point(|record| record.offset < offset));
+            let index = || find_offset(&records, offset, |record| record.offset).expect("a change has a record");
+            let row = (row.is_some() || is_rejected).then(index);
             let partition = partition.0;
             let offset = offset.0;
             let time_ms = time.0;

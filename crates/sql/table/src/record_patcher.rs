@@ -24,8 +24,7 @@ use serde_json::Value;
 use crate::definition::{Column, TableDefinition};
 use crate::reader::Reader;
 use crate::record_encoder::RecordEncoder;
-use crate::subject::{codec_of, schema_of};
-use crate::table::TableDecoder;
+use crate::subject::{Part, codec_of, schema_of};
 
 /// Changes the values of one table. It is meant for one batch of rows, because it keeps all schemas that it has used.
 #[derive(Debug)]
@@ -71,7 +70,7 @@ impl<'a> RecordPatcher<'a> {
     ) -> Result<Self, SqlError> {
         let format = if let Format::Registry(format) = &table.format { Some(format) } else { None };
         let schemas = WriterSchemas { shard, format, known: BTreeMap::new() };
-        let reader = TableDecoder::new(table, shard)?.value_reader;
+        let reader = Reader::new(&table.format, table.subject_of(Part::Value), table.created, shard)?;
         let dropped_fields = if table.own_topic.is_some() { &table.dropped_fields[..] } else { &[] };
         Ok(Self {
             reader,

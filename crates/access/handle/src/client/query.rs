@@ -87,6 +87,10 @@ daybook_net::ipc::requests! {
     /// How far a partition is to be compacted.
     Compaction pub fn compaction(id: PartitionId) -> CompactionBounds =
         shard.log(id).map(|log| log.look(|tail| tail.compaction)).unwrap_or_default();
+    /// False if it is certain that the partition has never had a record with a timestamp after `time`.
+    MayHaveLater pub fn may_have_later_record(id: PartitionId, time: TimestampMs) -> bool = shard.log(id).is_none_or(|log| {
+        log.look(|tail| tail.placement.is_some() || tail.max_timestamp.is_some_and(|(latest, _)| latest > time))
+    });
     /// The first offset and the LSN of the first appends that have any of `offsets`. See [`Self::lsns_of`].
     AppendLsns pub fn append_lsns(id: PartitionId, offsets: Range<Offset>) -> Result<Vec<(Offset, Lsn)>, QueryError> =
         shard.derived.append_lsns(id, offsets).map_err(failed);

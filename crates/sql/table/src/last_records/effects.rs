@@ -56,6 +56,8 @@ pub(super) struct Effects<'e> {
     packing: &'e Packing,
     decoder: &'e mut TableDecoder,
     old_rows: KeyReader,
+    /// What [`RowChanges::row`] has encoded last, so that it need not be decoded again.
+    made: Option<KeyRecords>,
     replacements: Vec<Replacement>,
     /// The index of each key in `replacements`.
     indexes: HashMap<Bytes, usize>,
@@ -80,6 +82,7 @@ impl<'e> Effects<'e> {
             packing,
             decoder,
             old_rows: KeyReader::default(),
+            made: None,
             replacements: Vec::with_capacity(records.len()),
             indexes: HashMap::with_capacity(records.len()),
             bytes: 0,
@@ -94,12 +97,13 @@ impl<'e> Effects<'e> {
     /// Computes the row of `key` again if its current record omits values. Call it after a change of `key` that was
     /// older than the record in another partition. Partitions are read one after another, so that change can have an
     /// omitted value.
-    pub fn inherit_again(&mut self, key: &[u8], rows: &LastRows) -> Result<(), DataflowError> {
+    pub fn inherit_again(&mut self, key: &Bytes, rows: &LastRows) -> Result<(), DataflowError> {
         let Some(current) = rows.versions(key)?.pop().and_then(|version| version.row) else { return Ok(()) };
-        if KeyRecords::decode(current.clone())?.records[0].omitted.is_empty() {
+        let records = KeyRecords::decode(current.clone())?;
+        if records.records[0].omitted.is_empty() {
             return Ok(());
         }
-        self.replace(key, Some(current.clone()), Some(&current))
+        self.replace(key.clone(), Some(current), Some(records))
     }
 
     /// Returns the replacements. Each key occurs once.
@@ -107,9 +111,13 @@ impl<'e> Effects<'e> {
         self.error.map_or(Ok(self.replacements), Err)
     }
 
-    fn replace(&mut self, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) -> Result<(), DataflowError> {
-        let after = after.map(|after| KeyRecords::decode(after.into())).transpose()?;
-        let vacant = match self.indexes.entry(Bytes::copy_from_slice(key)) {
+    fn replace(
+        &mut self,
+        key: Bytes,
+        before: Option<Box<[u8]>>,
+        after: Option<KeyRecords>,
+    ) -> Result<(), DataflowError> {
+        let vacant = match self.indexes.entry(key.clone()) {
             Entry::Vacant(vacant) => vacant,
             Entry::Occupied(known) => {
                 self.replacements[*known.get()].after = after;
@@ -119,11 +127,11 @@ impl<'e> Effects<'e> {
 
         self.bytes += before.as_ref().map_or(0, |before| before.len());
         let before = before.map(KeyRecords::decode).transpose()?;
-        let old_row = before.as_ref().map(|before| self.packing.next_row(key, &before.row, &mut self.old_rows));
+        let old_row = before.as_ref().map(|before| self.packing.next_row(&key, &before.row, &mut self.old_rows));
         let old_row = old_row.transpose()?.flatten();
         self.bytes += old_row.as_ref().map_or(0, Bytes::len);
 
-        self.replacements.push(Replacement { key: vacant.key().clone(), before, old_row, after });
+        self.replacements.push(Replacement { key, before, old_row, after });
         vacant.insert(self.replacements.len() - 1);
         Ok(())
     }
@@ -205,11 +213,18 @@ impl RowChanges for Effects<'_> {
         if let Some(previous) = previous {
             self.keep_earlier(&mut records, previous)?;
         }
-        Ok(records.encode())
+        Ok(self.made.insert(records).encode())
     }
 
-    fn replaced(&mut self, _: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
-        if let Err(error) = self.replace(key, before, after) {
+    fn replaced(&mut self, change: &KeyedChange, key: &[u8], before: Option<Box<[u8]>>, after: Option<&[u8]>) {
+        let key = if change.key == key { change.key.clone() } else { Bytes::copy_from_slice(key) };
+        // If the change has made another partition determine the row, `after` is not what it has made itself.
+        let made = self
+            .made
+            .take()
+            .filter(|made| change.row.is_some() && after.is_some_and(|after| made.has_partition_of(after)));
+        let after = made.map(Ok).or_else(|| after.map(|after| KeyRecords::decode(after.into()))).transpose();
+        if let Err(error) = after.and_then(|after| self.replace(key, before, after)) {
             self.error.get_or_insert(error);
         }
     }

@@ -96,6 +96,11 @@ impl KeyRecords {
         encoded.first().is_some_and(|flags| flags & UNREAD_VALUES != 0)
     }
 
+    /// Whether `encoded` has records of the same partition.
+    pub fn has_partition_of(&self, encoded: &[u8]) -> bool {
+        take_head(&mut { encoded }).is_some_and(|(_, _, partition)| partition == self.partition)
+    }
+
     /// The approximate size of [`Self::encode`].
     pub fn bytes(&self) -> usize {
         let length = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
@@ -129,13 +134,13 @@ impl KeyRecords {
     }
 
     fn take(whole: &Bytes) -> Option<Self> {
-        let (flags, mut rest) = whole.split_first()?;
+        let mut rest = &whole[..];
+        let (flags, row, partition) = take_head(&mut rest)?;
         let row = match flags & (INLINE | SHARED) {
-            INLINE => RowPlace::Inline(whole.slice_ref(varint::take_bytes(&mut rest)?)),
+            INLINE => RowPlace::Inline(whole.slice_ref(row)),
             SHARED => RowPlace::Shared,
             _ => RowPlace::Absent,
         };
-        let partition = PartitionIndex(varint::take_signed(&mut rest)?.try_into().ok()?);
 
         let mut records = Vec::with_capacity(1);
         while records.is_empty() || !rest.is_empty() {
@@ -190,6 +195,13 @@ impl StoredRecord {
         let record = Record { offset, timestamp, key, value, headers };
         Some(Self { record, lsn, is_packed: count_and_flag & 1 == 1, omitted })
     }
+}
+
+/// Reads the flags, the row if it is inline, and the partition.
+fn take_head<'e>(rest: &mut &'e [u8]) -> Option<(u8, &'e [u8], PartitionIndex)> {
+    let flags = *rest.split_off_first()?;
+    let row = if flags & (INLINE | SHARED) == INLINE { varint::take_bytes(rest)? } else { &[] };
+    Some((flags, row, PartitionIndex(varint::take_signed(rest)?.try_into().ok()?)))
 }
 
 /// Writes the key of a record. A uuid in it is written as its 16 bytes. The store can compress those, because the

@@ -24,7 +24,7 @@ use daybook_types::{ListedColumn, Offset, PartitionId, PartitionIndex};
 
 use super::LastRecords;
 use super::key_records::{KeyRecords, StoredRecord};
-use crate::decode::{Decoded, Rejected};
+use crate::decode::{Decoded, Rejected, find_offset};
 use crate::definition::{Column, ColumnOrigin};
 use crate::error::RelationError;
 use crate::table::omitted_columns;
@@ -126,7 +126,13 @@ impl LastRecords {
             return Ok(KeyRows { rows: RecordBatch::new_empty(Arc::clone(schema)), outcomes });
         }
 
+        // Usually each record of one decoded batch gives a row.
+        let whole = parts.parts.first().map(|(_, part)| &part.rows);
+        let whole = whole.filter(|rows| locations.iter().copied().eq((0..rows.num_rows()).map(|row| (0, row))));
         let column = |(at, inherited): (usize, Vec<(usize, RowLocation)>)| {
+            if let Some(rows) = whole.filter(|_| inherited.is_empty()) {
+                return Ok(Arc::clone(rows.column(at)));
+            }
             let mut locations = locations.clone();
             inherited.into_iter().for_each(|(row, from)| locations[row] = from);
             let arrays = parts.parts.iter().map(|(_, part)| part.rows.column(at).as_ref());
@@ -156,7 +162,7 @@ impl<'d> DecodedParts<'d> {
 
     fn row(&self, partition: PartitionIndex, record: &Record) -> Option<RowLocation> {
         let mut parts = self.parts.iter().enumerate().filter(|(_, (index, _))| *index == partition);
-        parts.find_map(|(at, (_, part))| Some((at, part.offsets.binary_search(&record.offset).ok()?)))
+        parts.find_map(|(at, (_, part))| Some((at, find_offset(&part.offsets, record.offset, |offset| *offset)?)))
     }
 
     /// Adds to `taken` each column that the last record omits, with the row that has its value. Returns why the row is

@@ -199,9 +199,11 @@ impl KeyDecoder {
         let (arrays, are_primary) = primary.read(&mut self.formats, records.clone(), partition)?;
         let keys = primary.format.encode(&arrays)?;
 
-        let identity = |(at, record): (usize, &Record)| match are_primary[at] {
-            true => Bytes::copy_from_slice(keys.row(at).data()),
-            false => self.other_identity(record, partition),
+        // All keys share one allocation.
+        let mut all = Bytes::from(Vec::from_iter(keys.iter().map(|key| key.data())).concat());
+        let identity = |(at, record): (usize, &Record)| {
+            let key = all.split_to(keys.row(at).data().len());
+            if are_primary[at] { key } else { self.other_identity(record, partition) }
         };
         Ok(records.enumerate().map(identity).collect())
     }

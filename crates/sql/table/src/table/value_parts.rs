@@ -22,6 +22,7 @@ use daybook_types::{Offset, PartitionId};
 
 use super::{Enveloped, Source, TableDecoder, is_removal};
 use crate::debezium::Operation;
+use crate::decode::find_offset;
 
 /// What a table keeps of a value: `opening`, the bytes of `row`, and `closing`.
 #[derive(Debug, Default)]
@@ -63,7 +64,7 @@ struct LocatedValue {
 impl LocatedValues {
     /// Fills `parts` like [`TableDecoder::locate`]. Returns false if they are not known for `record`.
     pub fn fill(&self, record: &Record, parts: &mut ValueParts) -> bool {
-        let Ok(at) = self.values.binary_search_by_key(&record.offset, |known| known.offset) else { return false };
+        let Some(at) = find_offset(&self.values, record.offset, |known| known.offset) else { return false };
         let known = &self.values[at];
         // A restored change event is shorter than the decoded one, and so is a value whose schema id is in a header.
         if record.value.as_ref() != Some(&known.value) {

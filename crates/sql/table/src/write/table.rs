@@ -32,6 +32,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
+use parking_lot::Mutex;
 
 use crate::schema_headers::SchemaHeaders;
 use crate::write::assignment_casts::{assign, assigned_text, type_name};
@@ -39,7 +40,7 @@ use crate::write::error::{RowError, internal, unreadable};
 use crate::write::key_format::KeyEncoder;
 use crate::write::key_map::KeyHash;
 use crate::{
-    Assignment, Column, ColumnOrigin, Decoded, Envelope, Format, JsonPath, REMOVAL_HEADER, RecordEncoder,
+    Assignment, Column, ColumnOrigin, Decoded, Decoder, Envelope, Format, JsonPath, REMOVAL_HEADER, RecordEncoder,
     RecordPatcher, Relation, TableDefinition, TimeUnit, UNCOMMITTED_OFFSET,
 };
 
@@ -60,6 +61,8 @@ pub struct WritableTable {
     key_encoder: OnceLock<KeyEncoder>,
     /// `,"field":` for each column.
     labels: Vec<String>,
+    /// Making a decoder costs more than decoding a row, so the next statement gets this one.
+    idle_decoder: Mutex<Option<Decoder>>,
 }
 
 /// The records of some rows.
@@ -106,6 +109,7 @@ impl WritableTable {
             key,
             key_encoder: OnceLock::new(),
             labels: columns.iter().map(label).collect(),
+            idle_decoder: Mutex::new(None),
         })
     }
 
@@ -370,7 +374,14 @@ impl WritableTable {
 
     /// The records must have ascending offsets from [`UNCOMMITTED_OFFSET`].
     pub(crate) fn decode(&self, records: &[Record]) -> Result<Decoded, SqlError> {
-        self.relation.decoder(&self.shard).map_err(unreadable)?.decode(records, self.partition()).map_err(unreadable)
+        let idle = self.idle_decoder.lock().take();
+        let mut decoder = idle.map_or_else(|| self.relation.decoder(&self.shard), Ok).map_err(unreadable)?;
+        let decoded = decoder.decode(records, self.partition()).map_err(unreadable)?;
+        // A decoder remembers that a schema is missing, although it can be registered later.
+        if decoded.rejected.is_empty() {
+            *self.idle_decoder.lock() = Some(decoder);
+        }
+        Ok(decoded)
     }
 
     pub(super) fn partition(&self) -> PartitionId {

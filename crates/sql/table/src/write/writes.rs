@@ -253,6 +253,14 @@ impl Writes {
         Ok(())
     }
 
+    /// Whether every key of `table` has the destination of a new key, so that [`Self::destinations`] is not needed. It
+    /// asks the node, which costs as much as looking up many keys.
+    pub fn has_one_destination(&mut self, table: &WritableTable, now: TimestampMs) -> Result<bool, SqlError> {
+        let topic = &self.open(table)?.topic;
+        let only = PartitionId { topic: topic.id, index: PartitionIndex(0) };
+        Ok(topic.partitions == 1 && !table.shard.may_have_later_record(only, now))
+    }
+
     /// Finds where the records of `keys` must go to replace the stored ones. `now` is the time of the transaction. Blocks.
     pub fn destinations(
         &self,

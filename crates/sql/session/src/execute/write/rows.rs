@@ -53,12 +53,14 @@ use super::run::{Run, first_occurrences, selected};
 use super::target::require_on_table;
 use super::unique::{claims_of_replacements, note_claims, unique_claims};
 use crate::authorize::privileges::Privileges;
-use crate::context::engine_context::EngineContext;
 use crate::context::output::Rows;
 use crate::context::written_rows::{Scope, refuse_unfit_columns};
 use crate::execute::placement::refuse_absent_table;
 use crate::execute::session_state::SessionState;
 use crate::execute::temporary::prepare_temporary_write;
+
+/// For fewer keys, a lookup of each costs less than finding out that none is needed.
+const MANY_KEYS_MIN: usize = 64;
 
 pub(super) async fn write_rows(
     session: &mut SessionState,
@@ -403,11 +405,15 @@ async fn change_rows(
         find_rows(session, run, Vec::new()).await?;
     }
 
-    while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
-        // A join can return one row of the table several times, but it is changed only once.
-        let batch = selected(&batch, &first_occurrences(run, changes, &batch)?)?;
+    while let Some(mut batch) = rows.try_next().await.map_err(to_sql_error)? {
         // These tombstones delete the rows. An update uses only their encoded keys.
-        let old_keys = changes.deletions(&table, &batch)?;
+        let mut old_keys = changes.deletions(&table, &batch)?;
+        // A join can return one row of the table several times, but it is changed only once.
+        let is_first = first_occurrences(run, changes, &batch, &old_keys.hashes)?;
+        if is_first.contains(&false) {
+            batch = selected(&batch, &is_first)?;
+            old_keys = changes.deletions(&table, &batch)?;
+        }
         let count = batch.num_rows();
 
         if changes.assignments.is_empty() && run.plan.returning.is_none() && table.definition.replaces_by_key() {
@@ -533,7 +539,7 @@ async fn push_records(
     let mut destinations = Vec::new();
     if run.plan.table.definition.replaces_by_key() {
         let snapshot = write_snapshot(session).await?;
-        if !rows.is_empty() && !replaces_in_one_partition(&session.shared, run) {
+        if needs_destinations(session, run, rows.len(), time)? {
             let all = records.keys();
             let keys = rows.iter().map(|row| all[*row].clone()).collect();
             destinations = table_lookup(&session.shared, &session.at, run).destinations(snapshot, keys, time).await?;
@@ -548,11 +554,19 @@ async fn push_records(
     })?
 }
 
-/// Whether the statement replaces existing rows without reading them, in a topic with one partition. It then needs no
-/// lookup of the keys, because a later offset always replaces an earlier one.
-fn replaces_in_one_partition(shared: &EngineContext, run: &Run) -> bool {
-    matches!(run.plan.conflict, ConflictAction::Replace)
-        && shared.shard.catalog().topic(&run.plan.table.definition.topic).is_some_and(|topic| topic.partitions == 1)
+/// Whether the keys of `count` new records must be looked up, to find the partitions and timestamps of their old ones.
+fn needs_destinations(session: &SessionState, run: &Run, count: usize, now: TimestampMs) -> Result<bool, SqlError> {
+    let table = &run.plan.table;
+    // Such a statement does not read the rows that it replaces. In one partition, a later offset always wins.
+    let replaces_blindly = matches!(run.plan.conflict, ConflictAction::Replace)
+        && session.shared.shard.catalog().topic(&table.definition.topic).is_some_and(|topic| topic.partitions == 1);
+    if count == 0 || replaces_blindly {
+        return Ok(false);
+    }
+    if count < MANY_KEYS_MIN || is_temporary(&table.definition.name) {
+        return Ok(true);
+    }
+    Ok(!with_writes(&session.shared, &session.at, |writes| writes.has_one_destination(table, now))?)
 }
 
 /// Counts the rows, and computes RETURNING.

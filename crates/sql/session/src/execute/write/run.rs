@@ -69,11 +69,16 @@ pub(super) fn selected(rows: &RecordBatch, is_included: &[bool]) -> Result<Recor
 }
 
 /// For each row of `result`, which the query of `changes` has returned, whether it is the first one for its row of the table.
-/// As in PostgreSQL, `UPDATE` and `DELETE` ignore the others, and `MERGE` fails.
-pub(super) fn first_occurrences(run: &mut Run, changes: &Changes, result: &RecordBatch) -> Result<Vec<bool>, SqlError> {
+/// As in PostgreSQL, `UPDATE` and `DELETE` ignore the others, and `MERGE` fails. `keys` has the hash of the key of each row.
+pub(super) fn first_occurrences(
+    run: &mut Run,
+    changes: &Changes,
+    result: &RecordBatch,
+    keys: &[KeyHash],
+) -> Result<Vec<bool>, SqlError> {
     let table = &run.plan.table;
-    // A row is identified by its key, and `deletions` computes the hashes of those. A table without a key
-    // (`has_removals`) has numbered rows if the query is a join. Without a join, no row can occur twice.
+    // A row is identified by its key. A table without a key (`has_removals`) has numbered rows if the query is a join.
+    // Without a join, no row can occur twice.
     let identities = match changes.row_number {
         Some(at) => {
             let numbers = cast(result.column(at), &DataType::Int64).map_err(to_sql_error)?;
@@ -81,7 +86,7 @@ pub(super) fn first_occurrences(run: &mut Run, changes: &Changes, result: &Recor
             Some(Vec::from_iter(numbers.iter().map(|number| KeyHash::of(&number.to_be_bytes()))))
         }
         None if table.definition.has_removals() => None,
-        None => Some(changes.deletions(table, result)?.hashes),
+        None => Some(keys.to_vec()),
     };
     let is_first = match &identities {
         Some(identities) => Vec::from_iter(identities.iter().map(|row| run.affected.insert(*row))),
