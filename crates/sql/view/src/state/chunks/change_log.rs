@@ -91,7 +91,9 @@ impl<'a> FromIterator<LogEntry<'a>> for ChangeLog {
 impl NetChanges {
     /// The changes in `segments`, without the `later` ones.
     pub fn of(segments: &[Bytes], later: &LaterChanges) -> Self {
+        // Growing would move all entries several times.
         let mut weights = IndexMap::<Bytes, i64, DefaultHashBuilder>::default();
+        weights.reserve(entries(segments).count());
         for segment in segments {
             for entry in entries_of(segment) {
                 *weights.entry(segment.slice_ref(entry.row)).or_default() += entry.weight;
