@@ -27,7 +27,7 @@ use crate::data_row::Format;
 use crate::parameter::{self, Bound};
 use crate::portal::{FetchOutcome, Rows};
 use crate::prepared::{Parameter, Portal, PortalState, Prepared};
-use crate::row_description::{row_description, types};
+use crate::row_description::row_description;
 use crate::termination::{End, Failure};
 
 impl<R, W> Connection<R, W>
@@ -151,27 +151,21 @@ where
                 portal.state = PortalState::Done;
                 // Statements that the client sends before one `Sync` share a transaction, as in PostgreSQL.
                 self.session.set_pipelined(!self.guard.input.is_sync_next());
+                self.session.set_described(portal.prepared.schema.clone());
                 let parameters = std::mem::take(&mut portal.parameters);
                 let answer = self
                     .guard
                     .run_with_notices(&mut self.output, self.session.execute(statement, parameters))
                     .await??;
-                let (schema, stream, tag) = match answer {
-                    Answer::Rows { schema, rows, tag } => (schema, rows, tag),
-                    Answer::Changes { schema, rows } => (schema, rows, RowsTag::Select),
+                answer.check_types(portal.prepared.schema.as_ref())?;
+                let (stream, tag) = match answer {
+                    Answer::Rows { rows, tag, .. } => (rows, tag),
+                    Answer::Changes { rows, .. } => (rows, RowsTag::Select),
                     other => {
                         self.answer_without_rows(other).await?;
                         return self.report_settings();
                     }
                 };
-                let described = portal.prepared.schema.as_ref();
-                if !described
-                    .is_some_and(|described| Arc::ptr_eq(described, &schema) || types(described) == types(&schema))
-                {
-                    return Err(SqlError::unsupported("cached plan must not change result type")
-                        .with_hint("Prepare the statement again.")
-                        .into());
-                }
                 portal.state = PortalState::Running(Rows::new(stream, tag));
             }
         }

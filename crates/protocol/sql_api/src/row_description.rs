@@ -5,7 +5,6 @@ use datafusion::arrow::datatypes::SchemaRef;
 use daybook_value::{type_modifier, type_of_field, type_size};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{FieldDescription, RowDescription};
-use postgres_types::Type;
 
 use crate::data_row::Format;
 
@@ -23,9 +22,4 @@ pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendM
         FieldDescription::new(name, 0, 0, oid, size, type_modifier(field.data_type()), format)
     });
     PgWireBackendMessage::RowDescription(RowDescription::new(fields.collect()))
-}
-
-/// The column types, used to check that a result matches its description.
-pub fn types(schema: &SchemaRef) -> Vec<Type> {
-    schema.fields().iter().map(|field| type_of_field(field)).collect()
 }

@@ -88,6 +88,10 @@ fn check_query(query: &mut Query) -> Result<(), SqlError> {
     if let SetExpr::Values(values) = &mut *query.body {
         refuse_sets(values, "VALUES")?;
     }
+    if matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_)) {
+        return Err(SqlError::unsupported("a write cannot be inside a query, such as one of WITH")
+            .with_hint("run the write with RETURNING as its own statement, in the same transaction"));
+    }
     let Some(with) = query.with.as_mut().filter(|with| with.recursive) else { return Ok(()) };
     let names: Vec<_> = with.cte_tables.iter().map(|named| folded(&named.alias.name)).collect();
     for (at, named) in with.cte_tables.iter_mut().enumerate() {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
+use daybook_query::SqlError;
 use daybook_statement::CopyFormat;
+use daybook_value::type_of_field;
 
 use crate::context::backend::Backend;
 use crate::context::running_statement::RunningStatement;
@@ -47,6 +49,18 @@ pub struct Described {
     pub parameters: Vec<FieldRef>,
     /// `None`: the statement returns no rows.
     pub schema: Option<SchemaRef>,
+}
+
+impl Answer {
+    /// Fails if it has rows of other types than the client was told when it prepared the statement.
+    pub fn check_types(&self, described: Option<&SchemaRef>) -> Result<(), SqlError> {
+        let (Self::Rows { schema, .. } | Self::Changes { schema, .. }) = self else { return Ok(()) };
+        let types = |schema: &SchemaRef| Vec::from_iter(schema.fields().iter().map(|field| type_of_field(field)));
+        if described.is_some_and(|described| Arc::ptr_eq(described, schema) || types(described) == types(schema)) {
+            return Ok(());
+        }
+        Err(SqlError::unsupported("cached plan must not change result type").with_hint("Prepare the statement again."))
+    }
 }
 
 impl RowsTag {

@@ -10,6 +10,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use datafusion::arrow::datatypes::SchemaRef;
 use daybook_auth::{Identity, Limit, RoleLimits};
 use daybook_handle::{Cut, ShardClient};
 use daybook_query::{Extras, QueryContext};
@@ -71,6 +72,8 @@ pub(crate) struct RequestState {
     pub forwarded_earliest: Option<Lsn>,
     /// Whether more statements of the request can follow the running one.
     pub is_pipelined: bool,
+    /// The columns that the client expects from the running statement, if it has prepared it.
+    pub described: Option<SchemaRef>,
     /// Whether the running statement is one of `APPLY PROJECT`.
     pub is_project: bool,
     /// Remains set if a statement is interrupted while it commits rows.

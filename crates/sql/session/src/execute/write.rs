@@ -143,7 +143,7 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
         attempts.computing += started.elapsed();
         // `is_pipelined` means that more statements of the request can follow, so the transaction must stay open.
         let result = match written {
-            Ok(answer) if !session.request.is_pipelined => commit_implicit(session).await.map(|()| answer),
+            Ok(answer) if !session.request.is_pipelined => commit_before_answer(session, answer).await,
             other => other,
         };
 
@@ -169,6 +169,14 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
             reserve_tables(session, work).await?;
         }
     }
+}
+
+/// The rows of `RETURNING` are sent after the commit, so whatever could refuse them must be checked first.
+async fn commit_before_answer(session: &mut SessionState, answer: Answer) -> Result<Answer, SqlError> {
+    if let Some(described) = &session.request.described {
+        answer.check_types(Some(described))?;
+    }
+    commit_implicit(session).await.map(|()| answer)
 }
 
 /// Makes other SQL transactions wait with their changes of the tables of `work`, until this transaction has ended.

@@ -16,6 +16,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 use daybook_statement::{Effect, Kind, Modes, Normalized, Statement, TransactionStatement};
@@ -63,6 +64,13 @@ impl Session {
         self.state.request.is_pipelined = is_pipelined;
         // A project that was cancelled has left it set.
         self.state.request.is_project = false;
+        self.state.request.described = None;
+    }
+
+    /// Says which columns the client expects from the next statement. A write that would return others fails before its
+    /// commit. Call it after [`Self::set_pipelined`].
+    pub fn set_described(&mut self, schema: Option<SchemaRef>) {
+        self.state.request.described = schema;
     }
 
     /// Commits the implicit transaction of a request, if it is still open.
