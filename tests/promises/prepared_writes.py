@@ -44,3 +44,15 @@ def test_a_write_inside_with_is_refused_with_the_alternative():
         error = app.refusal("WITH taken AS (DELETE FROM jobs RETURNING *) SELECT * FROM taken")
         assert "its own statement" in error.diag.message_hint
         assert app.sql("WITH old AS (SELECT 1 AS id) DELETE FROM jobs WHERE id IN (SELECT id FROM old) RETURNING id") == [(1,)]
+
+
+def test_a_write_whose_result_cannot_be_encoded_is_not_committed():
+    with Deployment() as app, app.connect() as session:
+        app.sql("CREATE TABLE grids (id int PRIMARY KEY, cells int[][])")
+        app.run("produce", "grids", "--key-separator", " ", input='1 {"id":1,"cells":[[1],[2,3]]}')
+        try:
+            session.execute("DELETE FROM grids RETURNING cells", binary=True)
+        except psycopg.errors.ArraySubscriptError:
+            app.expect("SELECT id FROM grids", [(1,)])
+        else:
+            raise AssertionError("the array has no binary format")

@@ -1,3 +1,4 @@
+import com.zaxxer.hikari.HikariDataSource;
 import java.io.StringWriter;
 import java.math.BigDecimal;
 import java.net.URI;
@@ -56,6 +57,7 @@ public final class Jdbc {
         SCENARIOS.put("views", Jdbc::views);
         SCENARIOS.put("subscribe", Jdbc::subscribe);
         SCENARIOS.put("cancel", Jdbc::cancel);
+        SCENARIOS.put("pool", Jdbc::pool);
         if (Boolean.getBoolean("daybook.tls")) {
             SCENARIOS.clear();
             SCENARIOS.put("sign_in", Jdbc::signIn);
@@ -126,6 +128,31 @@ public final class Jdbc {
             equal("me", one(db, "SHOW application_name"), "application_name");
             equal("daybook", db.getCatalog(), "catalog");
             equal("public", db.getSchema(), "schema");
+        }
+    }
+
+    private void pool() throws Exception {
+        try (HikariDataSource pool = new HikariDataSource()) {
+            pool.setJdbcUrl("jdbc:postgresql://" + sql + "/daybook?user=ann");
+            pool.setMaximumPoolSize(1);
+            try (Connection db = pool.getConnection()) {
+                run(db, "CREATE TABLE " + name + " (id int PRIMARY KEY)");
+                db.setAutoCommit(false);
+                db.setTransactionIsolation(Connection.TRANSACTION_REPEATABLE_READ);
+                run(db, "INSERT INTO " + name + " VALUES (1)");
+            }
+            try (Connection db = pool.getConnection()) {
+                equal(0L, one(db, "SELECT count(*) FROM " + name), "the pool has rolled back");
+                Object pid = one(db, "SELECT pg_backend_pid()");
+                try (Connection other = open()) {
+                    run(other, "SELECT pg_terminate_backend(" + pid + ")");
+                }
+                String state = sqlState(() -> one(db, "SELECT pg_sleep(30)"));
+                that(List.of("57P01", "08006").contains(state), "the end of the session: " + state);
+            }
+            try (Connection db = pool.getConnection()) {
+                equal(1, one(db, "SELECT 1"), "a new connection");
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! the message, and any detail, hint and position.
 
 use daybook_session::SqlError;
+use daybook_text::ErrorCause;
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
@@ -29,6 +30,10 @@ fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
     fields.extend(error.detail.clone().map(|detail| (b'D', detail)));
     fields.extend(error.hint.clone().map(|hint| (b'H', hint)));
     fields.extend(error.position.map(|position| (b'P', position.to_string())));
+    // By this name of a routine of PostgreSQL, asyncpg and JDBC know that they can prepare the statement again.
+    if error.cause == Some(ErrorCause::ChangedResultType) {
+        fields.push((b'R', "RevalidateCachedQuery".to_owned()));
+    }
     // A zero byte would end the field early, and the rest would be read as another field.
     for (_, text) in &mut fields {
         text.retain(|c| c != '\0');

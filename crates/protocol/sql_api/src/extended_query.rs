@@ -18,7 +18,6 @@ use pgwire::messages::extendedquery::{
     Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
     TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT,
 };
-use pgwire::messages::response::EmptyQueryResponse;
 use postgres_types::Type;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -128,48 +127,67 @@ where
 
     pub(crate) async fn execute(&mut self, message: Execute) -> Result<(), Failure> {
         let name = message.name.unwrap_or_default();
-        let portal = self.portals.get(&name)?;
-        let Some(statement) = &portal.prepared.statement else {
-            return self.output.push(&PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new()));
-        };
         self.guard.begin();
-        match portal.state {
-            PortalState::Running(_) => {}
-            PortalState::Exhausted(ref rows) => {
-                let tag = rows.tag().complete(0);
-                return self.complete(tag);
-            }
-            PortalState::Done => {
-                return Err(SqlError::new(
-                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    format!("portal \"{name}\" cannot be run"),
-                )
-                .into());
-            }
-            PortalState::Ready => {
-                self.meter.statements.increment(1);
-                portal.state = PortalState::Done;
-                // Statements that the client sends before one `Sync` share a transaction, as in PostgreSQL.
-                self.session.set_pipelined(!self.guard.input.is_sync_next());
-                self.session.set_described(portal.prepared.schema.clone());
-                let parameters = std::mem::take(&mut portal.parameters);
-                let answer = self
-                    .guard
-                    .run_with_notices(&mut self.output, self.session.execute(statement, parameters))
-                    .await??;
-                answer.check_types(portal.prepared.schema.as_ref())?;
-                let (stream, tag) = match answer {
-                    Answer::Rows { rows, tag, .. } => (rows, tag),
-                    Answer::Changes { rows, .. } => (rows, RowsTag::Select),
-                    other => {
-                        self.answer_without_rows(other).await?;
-                        return self.report_settings();
-                    }
-                };
-                portal.state = PortalState::Running(Rows::new(stream, tag));
-            }
+        if let PortalState::Exhausted(rows) = &self.portals.get(&name)?.state {
+            let tag = rows.tag().complete(0);
+            return self.complete(tag);
+        }
+        if let Some(answer) = self.start(&name).await? {
+            self.answer_without_rows(answer).await?;
+            return self.report_settings();
         }
         self.fetch(&name, usize::try_from(message.max_rows).ok().filter(|max| *max > 0)).await
+    }
+
+    /// Runs `MOVE` on a portal, which is a cursor too. `max` is `None` for all rows.
+    pub(crate) async fn move_portal(&mut self, name: &str, max: Option<usize>) -> Result<(), Failure> {
+        if self.portals.get(name)?.prepared.schema.is_none() {
+            let text = format!("portal \"{name}\" returns no rows");
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text).into());
+        }
+        self.start(name).await?;
+
+        let portal = self.portals.get(name)?;
+        let mut moved = 0;
+        // A portal is finished if reading its rows fails.
+        if let PortalState::Running(mut rows) | PortalState::Exhausted(mut rows) =
+            std::mem::replace(&mut portal.state, PortalState::Done)
+        {
+            moved = rows.skip(&mut self.guard, &mut self.output, max.unwrap_or(usize::MAX)).await?;
+            portal.state = PortalState::Running(rows);
+        }
+        self.complete(format!("MOVE {moved}"))
+    }
+
+    /// Runs the statement of a portal, unless it has begun. Returns its answer if that has no rows to fetch.
+    async fn start(&mut self, name: &str) -> Result<Option<Answer>, Failure> {
+        let portal = self.portals.get(name)?;
+        let Some(statement) = &portal.prepared.statement else { return Ok(Some(Answer::Empty)) };
+        match portal.state {
+            PortalState::Running(_) | PortalState::Exhausted(_) => return Ok(None),
+            PortalState::Done => {
+                let text = format!("portal \"{name}\" cannot be run");
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text).into());
+            }
+            PortalState::Ready => portal.state = PortalState::Done,
+        }
+
+        self.meter.statements.increment(1);
+        // Statements that the client sends before one `Sync` share a transaction, as in PostgreSQL.
+        self.session.set_pipelined(!self.guard.input.is_sync_next());
+        let binary_columns = portal.formats.iter().map(|format| matches!(format, Format::Binary)).collect();
+        self.session.set_described(portal.prepared.schema.clone(), binary_columns);
+        let parameters = std::mem::take(&mut portal.parameters);
+        let answer =
+            self.guard.run_with_notices(&mut self.output, self.session.execute(statement, parameters)).await??;
+        answer.check_types(portal.prepared.schema.as_ref())?;
+        let (stream, tag) = match answer {
+            Answer::Rows { rows, tag, .. } => (rows, tag),
+            Answer::Changes { rows, .. } => (rows, RowsTag::Select),
+            other => return Ok(Some(other)),
+        };
+        portal.state = PortalState::Running(Rows::new(stream, tag));
+        Ok(None)
     }
 
     async fn fetch(&mut self, name: &str, max: Option<usize>) -> Result<(), Failure> {

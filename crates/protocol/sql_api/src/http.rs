@@ -30,7 +30,6 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::termination::sql_error;
 
 /// The path of the routes whose responses do not end.
 pub const SUBSCRIBE_PATH: &str = "/sql/subscribe";
@@ -122,9 +121,9 @@ async fn collect_rows<T: DeserializeOwned>(session: &mut Session, statement: &st
     while let Some(batch) = rows.try_next().await.map_err(to_sql_error)? {
         let columns = Vec::from_iter(0..batch.num_columns());
         let style = JsonStyle::Postgres(Zone::named("UTC"));
-        let json = JsonRows::new(&batch, &columns, style).map_err(|error| sql_error(&error))?;
+        let json = JsonRows::new(&batch, &columns, style).map_err(SqlError::from)?;
         for row in 0..batch.num_rows() {
-            let object = json.object(row).map_err(|error| sql_error(&error))?;
+            let object = json.object(row).map_err(SqlError::from)?;
             all.push(serde_json::from_str(&object).map_err(|error| SqlError::internal(error.to_string()))?);
         }
     }

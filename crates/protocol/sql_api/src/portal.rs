@@ -26,6 +26,7 @@ pub struct Rows {
     stream: SendableRecordBatchStream,
     /// The batch that is being sent, and the next row of it.
     batch: Option<(RowEncoder, usize)>,
+    has_ended: bool,
     tag: RowsTag,
 }
 
@@ -40,7 +41,7 @@ pub enum FetchOutcome {
 
 impl Rows {
     pub fn new(stream: SendableRecordBatchStream, tag: RowsTag) -> Self {
-        Self { stream, batch: None, tag }
+        Self { stream, batch: None, has_ended: false, tag }
     }
 
     pub fn tag(&self) -> RowsTag {
@@ -62,26 +63,61 @@ impl Rows {
     {
         let mut sent = 0;
         while max != Some(sent) {
-            if self.batch.is_none() {
-                match next_batch(&mut self.stream, guard, output).await? {
-                    Some(batch) => self.batch = Some((RowEncoder::new(&batch)?, 0)),
-                    None => return Ok(FetchOutcome::Complete(sent)),
-                }
-            }
-            let Some((encoder, next)) = &mut self.batch else { continue };
+            let Some((encoder, next)) = self.current(guard, output).await? else {
+                return Ok(FetchOutcome::Complete(sent));
+            };
             while *next < encoder.rows() && max != Some(sent) && !output.is_full() {
                 encoder.write(output.buffer(), *next, formats, zone)?;
                 *next += 1;
                 sent += 1;
-            }
-            if *next == encoder.rows() {
-                self.batch = None;
             }
             if output.is_full() {
                 guard.send(output.flush()).await?;
             }
         }
         Ok(FetchOutcome::Suspended)
+    }
+
+    /// Passes over at most `max` rows, and returns their number.
+    pub async fn skip<R, W>(
+        &mut self,
+        guard: &mut Guard<R>,
+        output: &mut Output<W>,
+        max: usize,
+    ) -> Result<usize, Failure>
+    where
+        R: AsyncRead + Unpin,
+        W: AsyncWrite + Unpin,
+    {
+        let mut skipped = 0;
+        while skipped < max
+            && let Some((encoder, next)) = self.current(guard, output).await?
+        {
+            let count = (max - skipped).min(encoder.rows() - *next);
+            *next += count;
+            skipped += count;
+        }
+        Ok(skipped)
+    }
+
+    /// The batch that has the next row, and the position of that row. `None` at the end.
+    async fn current<R, W>(
+        &mut self,
+        guard: &mut Guard<R>,
+        output: &mut Output<W>,
+    ) -> Result<Option<&mut (RowEncoder, usize)>, Failure>
+    where
+        R: AsyncRead + Unpin,
+        W: AsyncWrite + Unpin,
+    {
+        while !self.has_ended && self.batch.as_ref().is_none_or(|(encoder, next)| *next == encoder.rows()) {
+            self.batch = None;
+            match next_batch(&mut self.stream, guard, output).await? {
+                Some(batch) => self.batch = Some((RowEncoder::new(&batch)?, 0)),
+                None => self.has_ended = true,
+            }
+        }
+        Ok(self.batch.as_mut())
     }
 }
 

@@ -119,6 +119,10 @@ impl<T> Named<T> {
         self.entries.insert(name, entry);
     }
 
+    pub fn contains(&self, name: &str) -> bool {
+        self.entries.contains_key(name)
+    }
+
     pub fn get(&mut self, name: &str) -> Result<&mut T, SqlError> {
         let ErrorTerms { noun, missing, .. } = self.words;
         self.entries.get_mut(name).ok_or_else(|| SqlError::new(missing, format!("{noun} \"{name}\" does not exist")))

@@ -33,6 +33,10 @@ where
             self.session.set_pipelined(at + 1 < statements.len());
             self.meter.statements.increment(1);
             self.guard.begin();
+            if let Some((name, max)) = statement.moved_cursor().filter(|(name, _)| self.portals.contains(name)) {
+                self.move_portal(name, max).await?;
+                continue;
+            }
             let answer =
                 self.guard.run_with_notices(&mut self.output, self.session.execute(statement, Vec::new())).await??;
             self.answer_simple(answer).await?;

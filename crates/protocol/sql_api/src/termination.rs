@@ -82,20 +82,6 @@ impl From<io::Error> for Failure {
 
 impl From<EncodeError> for Failure {
     fn from(error: EncodeError) -> Self {
-        Self::Statement(sql_error(&error))
+        Self::Statement(error.into())
     }
-}
-
-/// Maps an encoding error to its SQLSTATE.
-pub fn sql_error(error: &EncodeError) -> SqlError {
-    let sqlstate = match error {
-        EncodeError::Numeric(error) => error.sqlstate(),
-        EncodeError::OutOfRange { .. } => sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
-        EncodeError::Uuid { .. } => sqlstate::INVALID_TEXT_REPRESENTATION,
-        EncodeError::Ragged => sqlstate::ARRAY_SUBSCRIPT_ERROR,
-        EncodeError::Columns { .. } => sqlstate::TOO_MANY_COLUMNS,
-        EncodeError::RowTooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
-        EncodeError::Arrow(_) => sqlstate::DATA_EXCEPTION,
-    };
-    SqlError::new(sqlstate, error.to_string())
 }

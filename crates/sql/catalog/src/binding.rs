@@ -50,6 +50,9 @@ pub struct Binding {
     /// Whether `approx_distinct` has the state and the result of `count(DISTINCT …)`. False in a state of release 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counts_exactly: bool,
+    /// Whether a lateral relation gets only the rows that pass the conditions before it. False in a state of release 0.3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filters_first: bool,
     /// The definitions that the query uses, by the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.

@@ -10,7 +10,7 @@
 //! - Adding a function: one for times, JSON or strings is a row in a table of signatures, see `overloads`. Others use
 //!   `builder`. `work_limit` limits the work of one call, and `large_constants` the copies of its constants.
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
-//! - Strings: `text`, `strings`, `lengths` and `regexp`.
+//! - Strings: `text`, `strings`, `lengths` and `regexp`. Hashes of names: `lock_keys`.
 //! - Numbers: `numeric` with `small_numerics`, `numbers`, and `checked` for overflow.
 //! - Times: `time`. Time windows and joins at a time: `tumble_hop`, `session_window` and `as_of`.
 //! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
@@ -42,6 +42,7 @@ mod keys;
 mod labeled;
 mod large_constants;
 mod lengths;
+mod lock_keys;
 mod number_casts;
 mod numbers;
 mod numeric;

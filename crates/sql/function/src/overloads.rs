@@ -33,7 +33,7 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_value::{CapturedType, Subtype, Zone};
 
 use crate::work_limit::check_interruption;
-use crate::{captured_types, external, json, strings, time, to_char, to_char_number, to_timestamp};
+use crate::{captured_types, external, json, lock_keys, strings, time, to_char, to_char_number, to_timestamp};
 use batch::Kernel;
 pub(super) use batch::{Batch, Kernels, map_values};
 use row::Body;
@@ -46,7 +46,7 @@ pub(super) const RESULT_BYTES_MAX: usize = 1 << 30;
 const UNCHECKED_ROWS_MAX: usize = 8;
 
 static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::new(|| {
-    let others = [strings::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
+    let others = [strings::TABLE, lock_keys::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
     let mut kernels = BTreeMap::new();
     for (signatures, kernel) in time::KERNELS.into_iter().chain([json::KERNELS]).flatten() {
         kernels.extend(signatures.split("; ").map(|signature| (signature, *kernel)));
@@ -104,7 +104,9 @@ pub fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     json::check_keys(own.name, &given).map_err(external)?;
     for (argument, parameter) in call.args.iter_mut().zip(overload.each_parameter()) {
         match (argument, &parameter.kind) {
-            (Expr::Placeholder(open), kind) if open.field.is_none() && kind.data_type(&own.zone) != DataType::Utf8 => {
+            (Expr::Placeholder(open), kind)
+                if open.field.is_none() && (kind.is_json() || kind.data_type(&own.zone) != DataType::Utf8) =>
+            {
                 open.field = Some(kind.field("", &own.zone));
             }
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), Type::Json | Type::Jsonb) => {

@@ -6,6 +6,7 @@
 //! from `n` on.
 
 use daybook_text::{SqlError, sqlstate};
+use daybook_types::is_space;
 use daybook_value::take;
 
 use crate::bytea_of_text;
@@ -37,6 +38,10 @@ pub(super) const TABLE: FunctionTable = &[
     ("quote_nullable(any?) text", |row| Ok(row.texts(0)[0].map_or_else(|| "NULL".to_owned(), quote_literal).into())),
     ("quote_nullable(bool?) text", |row| {
         Ok(if row.is_null(0) { "NULL".into() } else { format!("'{}'", row.flag(0)).into() })
+    }),
+    // For `t::text`. The first argument is NULL if an outer join has no row of `t`.
+    ("row_text(any, any?...) text", |row| {
+        Ok(format!("({})", Vec::from_iter(row.texts(1).into_iter().map(field_of_record)).join(",")).into())
     }),
     ("unistr(text) text", |row| {
         let invalid = || SqlError::syntax(format!("invalid Unicode escape in \"{:.80}\"", row.text(0)));
@@ -76,6 +81,14 @@ pub(super) const TABLE: FunctionTable = &[
     ("float4send(real) bytea", |row| Ok((row.float(0) as f32).to_be_bytes().to_vec().into())),
     ("float8send(float8) bytea", |row| Ok(row.float(0).to_be_bytes().to_vec().into())),
 ];
+
+fn field_of_record(text: Option<&str>) -> String {
+    let Some(text) = text else { return String::new() };
+    if !text.is_empty() && !text.contains(|each| is_space(each) || "\"\\(),".contains(each)) {
+        return text.to_owned();
+    }
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
+}
 
 /// Each specifier is `%[position$][-][width]type`. The width can be `*` or `*position$`.
 fn formatted(row: &Row<'_>) -> Answer {

@@ -73,6 +73,8 @@ pub struct QueryContext {
     pub(crate) input_columns: InputColumns,
     /// Whether the query is, or is inside, a stored one whose scope has [`daybook_text::Scope::has_barriers`].
     pub(crate) has_barriers: bool,
+    /// Whether a lateral relation gets only the rows that pass the conditions before it.
+    filters_first: bool,
 }
 
 impl QueryContext {
@@ -111,6 +113,7 @@ impl QueryContext {
             unfiltered: None,
             input_columns: InputColumns::Present,
             has_barriers: false,
+            filters_first: true,
         }
     }
 
@@ -124,6 +127,12 @@ impl QueryContext {
     #[must_use]
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
         Self { deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)), ..self.clone() }
+    }
+
+    /// With false, a lateral relation can also get the rows that a condition excludes. The state of a view can need that.
+    #[must_use]
+    pub fn filtering_first(self, filters_first: bool) -> Self {
+        Self { filters_first, ..self }
     }
 
     /// The same context, in whose plans `now()` is this time.
@@ -253,6 +262,7 @@ impl QueryContext {
             .and_then(|plan| grouping.map(|()| plan))
             .and_then(|plan| as_of_joins::replace(plan, &*self.names))
             .and_then(function_scans::distinguish)
+            .and_then(|plan| if self.filters_first { correlated_subqueries::copy_conditions(plan) } else { Ok(plan) })
             .and_then(|plan| shared_rows::mark(plan, destination))
             .and_then(correlated_subqueries::join_subqueries)
             .and_then(shared_rows::unmark_single)

@@ -24,6 +24,7 @@
 //! return the same rows (`crate::shared_rows`).
 
 mod distant_references;
+mod filters_first;
 mod free_columns;
 mod join_conditions;
 mod outer;
@@ -49,6 +50,7 @@ use datafusion::logical_expr::{
 };
 use daybook_function::single_row;
 
+pub(crate) use filters_first::copy_conditions;
 use free_columns::free_columns;
 pub(crate) use free_columns::{in_subqueries, is_correlated, subquery_mut};
 use outer::{Outer, Rows, conditions, key};
@@ -361,11 +363,7 @@ fn counted(results: LogicalPlanBuilder, keys: usize) -> Result<LogicalPlanBuilde
 
 /// A join with a subquery or a function in FROM that refers to the rows on the left.
 fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
-    let subquery = match &*join.right {
-        LogicalPlan::SubqueryAlias(alias) => &alias.input,
-        right => right,
-    };
-    let LogicalPlan::Subquery(subquery) = subquery else { return Ok(None) };
+    let Some(subquery) = lateral_subquery(join) else { return Ok(None) };
     let (columns, _) = references(&subquery.subquery, &join.left);
     if columns.is_empty() || !matches!(join.join_type, JoinType::Inner | JoinType::Left) {
         return Ok(None);
@@ -394,6 +392,14 @@ fn lateral(join: &Join, number: usize) -> Result<Option<LogicalPlan>> {
     let condition = outer.matches(&format!("daybook_outer{number}")).chain(conditions(join)).collect::<Vec<_>>();
     let joined = LogicalPlanBuilder::from((*join.left).clone()).join_on(results, join.join_type, condition)?;
     Ok(Some(joined.project(of_join)?.build()?))
+}
+
+fn lateral_subquery(join: &Join) -> Option<&Subquery> {
+    let right = match &*join.right {
+        LogicalPlan::SubqueryAlias(alias) => &alias.input,
+        right => right,
+    };
+    if let LogicalPlan::Subquery(subquery) = right { Some(subquery) } else { None }
 }
 
 /// Columns of `input` that `plan` refers to as outer ones, and how many other outer ones it refers to.

@@ -5,6 +5,7 @@
 //! often a call of one of our functions. This file walks the tree, and calls the rule for each subject in `rewrite/`.
 //! Rules that need the types of operands are in `typing` instead.
 
+mod argument_types;
 mod arguments;
 mod arrays;
 mod casts;
@@ -69,6 +70,8 @@ pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destinat
     visit_expressions(query, &mut |expr| {
         qualified_subscript(expr);
         subqueries::quantified_row(expr);
+        subqueries::compared_row(expr);
+        casts::bits_as_integer(expr);
     });
     catalog_vectors::shift_positions(query);
     let is_maintained = matches!(destination, Destination::MaterializedView);

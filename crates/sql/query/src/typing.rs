@@ -294,7 +294,8 @@ impl Typing {
     /// ranges, `hstore`, network addresses and vectors, `padded_char` for `char(n)`, `compared_text` for enums and
     /// similar texts, and `expressions` for numbers and calls. `lists::hidden` protects an `IN` list from a wrong
     /// optimization.
-    fn part(&self, part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+    fn part(&self, mut part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        parameters::infer(&mut part, schema)?;
         let mut part = varchar::resolve(part, schema)?;
         if collation::is_clause(&part) {
             return Ok(part);

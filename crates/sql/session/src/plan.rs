@@ -34,10 +34,10 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{Cast, Expr, ExprSchemable, Limit, LogicalPlan};
+use datafusion::logical_expr::{Cast, Expr, Limit, LogicalPlan};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast::Query;
+use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
 use daybook_handle::DefinitionKind;
 use daybook_query::{
     QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error, transform_plan,
@@ -47,6 +47,7 @@ use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
+use daybook_value::PG_TYPE_KEY;
 
 use self::checked::UncheckedPlan;
 use crate::context::captured_inputs::CapturedInputs;
@@ -54,8 +55,8 @@ use crate::context::output;
 use crate::plan::applied_policies::AppliedPolicies;
 use crate::plan::captured_columns::{CapturedColumns, ChangedColumns};
 use crate::plan::catalog::pg::{complete_name_casts, fill, nothing, replace_table_oids};
-use crate::plan::functions::advisory_locks::{key_parameters, lock_columns};
-use crate::plan::functions::set_config::{SET_CONFIG, check_calls};
+use crate::plan::functions::advisory_locks::lock_columns;
+use crate::plan::functions::set_config::check_calls;
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
 use crate::plan::names::SessionNames;
@@ -301,11 +302,21 @@ pub(crate) fn known(context: &QueryContext, query: &Query, given: &[Option<DataT
             known.resize(known.len().max(number), None);
             if known[number - 1].is_none() {
                 // An unknown type is reported when the cast itself is planned.
-                known[number - 1] = context.field_of(&sql_type).ok();
+                known[number - 1] = field_of_oids(&sql_type).or_else(|| context.field_of(&sql_type).ok());
             }
         }
     }
     known
+}
+
+/// A cast makes an `oid` an ordinary number. But a driver that looks up types can send only the arrays that it knows.
+fn field_of_oids(sql_type: &SqlType) -> Option<FieldRef> {
+    let oid = Field::new_list_field(DataType::Int64, true).with_metadata([(PG_TYPE_KEY, "oid")]);
+    match sql_type.to_string().to_lowercase().trim_start_matches("pg_catalog.") {
+        "oid" => Some(Arc::new(oid)),
+        "oid[]" => Some(Arc::new(Field::new_list("", oid, true))),
+        _ => None,
+    }
 }
 
 fn fields_of(given: &[Option<DataType>]) -> Vec<Option<FieldRef>> {
@@ -337,11 +348,6 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
         }
     }
     let all_known = !is_widened && !have_conflicts && types.iter().all(Option::is_some);
-    for (number, field) in arguments(plan)? {
-        if let Some(open @ None) = types.get_mut(number - 1) {
-            *open = Some(field);
-        }
-    }
     let plain = |kind: DataType| Arc::new(Field::new("", kind, true));
     let settled = |field: Option<FieldRef>| match field.as_ref().map(|field| field.data_type()) {
         None | Some(DataType::Null | DataType::Utf8View | DataType::LargeUtf8) => plain(DataType::Utf8),
@@ -354,18 +360,22 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
 /// The type that the planner has given each parameter, by its name, and whether any parameter has got several.
 ///
 /// The planner infers a type at each use. In `$1 = 0 OR id = $1`, these are `bigint` and `integer`. The first one is chosen.
+/// A use without a type conflicts with one that has a type.
 fn inferred_types(plan: &LogicalPlan) -> Result<(HashMap<String, Option<FieldRef>>, bool), SqlError> {
     let mut found: HashMap<String, Option<FieldRef>> = HashMap::new();
     let mut row_counts = Vec::new();
     let mut have_conflicts = false;
     visit_plan_expressions(plan, &mut |node, expr| {
         let Expr::Placeholder(parameter) = expr else { return Ok(TreeNodeRecursion::Continue) };
-        match (found.entry(parameter.id.clone()).or_default(), &parameter.field) {
+        match (found.entry(parameter.id.clone()).or_insert_with(|| parameter.field.clone()), &parameter.field) {
             (Some(first), Some(own)) => {
                 have_conflicts |= first.data_type() != own.data_type() || first.metadata() != own.metadata();
             }
-            (open @ None, own) => open.clone_from(own),
-            (Some(_), None) => {}
+            (None, None) => {}
+            (first, own) => {
+                have_conflicts = true;
+                *first = first.take().or_else(|| own.clone());
+            }
         }
         if matches!(node, LogicalPlan::Limit(_)) {
             row_counts.push(parameter.id.clone());
@@ -393,36 +403,6 @@ fn computed_parameters(plan: &LogicalPlan) -> Result<HashSet<String>, SqlError> 
         }),
     });
     visited.map(|_| names).map_err(to_sql_error)
-}
-
-/// Infers the parameter in `x = ANY($1)` as an array of the type of `x`, the last one of `set_config` as a boolean, and
-/// the keys of advisory locks as integers.
-fn arguments(plan: &LogicalPlan) -> Result<Vec<(usize, FieldRef)>, SqlError> {
-    let mut found = Vec::new();
-    visit_plan_expressions(plan, &mut |node, expr| {
-        if let Expr::ScalarFunction(call) = expr
-            && call.name() == "array_has"
-            && let [Expr::Placeholder(array), element] = &call.args[..]
-            && let Some(number) = array.id.strip_prefix('$').and_then(|number| number.parse().ok())
-            && let Some(input) = node.inputs().first()
-            && let Ok(element) = element.get_type(input.schema())
-        {
-            let array = DataType::List(Arc::new(Field::new_list_field(element, true)));
-            found.push((number, Arc::new(Field::new("", array, true))));
-        }
-        if let Expr::ScalarFunction(call) = expr
-            && call.name() == SET_CONFIG
-            && let [_, _, Expr::Placeholder(is_local)] = &call.args[..]
-            && let Some(number) = is_local.id.strip_prefix('$').and_then(|number| number.parse().ok())
-        {
-            found.push((number, Arc::new(Field::new("", DataType::Boolean, true))));
-        }
-        let keys = key_parameters(expr).into_iter();
-        found.extend(keys.map(|(number, kind)| (number, Arc::new(Field::new("", kind, true)))));
-        Ok(TreeNodeRecursion::Continue)
-    })
-    .map_err(to_sql_error)?;
-    Ok(found)
 }
 
 /// Converts the values of the parameters to the types that the plan expects. Fails if one is missing.

@@ -44,6 +44,14 @@ impl CursorStatement {
     }
 }
 
+impl Statement {
+    /// If this is a `MOVE`, the name of its cursor, and the number of rows. `None` is all rows.
+    pub fn moved_cursor(&self) -> Option<(&str, Option<usize>)> {
+        let Kind::Cursor(CursorStatement::Fetch { name, count, moves_only: true }) = &*self.kind else { return None };
+        Some((name, if let Count::Rows(rows) = count { Some(*rows) } else { None }))
+    }
+}
+
 fn count(words: &mut TokenCursor<'_>) -> Result<Count, SqlError> {
     let start = words.byte();
     if words.accept(&["NEXT"]) {

@@ -27,6 +27,8 @@ pub struct SqlError {
 pub enum ErrorCause {
     /// The statement reads a row that does not fit its table.
     UnfitRow,
+    /// The columns of a result differ from those that the client was told when it prepared the statement.
+    ChangedResultType,
 }
 
 impl fmt::Display for SqlError {

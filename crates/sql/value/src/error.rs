@@ -2,7 +2,7 @@
 //! [`TimeError`] says why a text is not a valid date, time or interval.
 
 use arrow::error::ArrowError;
-use daybook_text::sqlstate;
+use daybook_text::{SqlError, sqlstate};
 use thiserror::Error;
 
 /// Why a value can't be written.
@@ -22,6 +22,21 @@ pub enum EncodeError {
     RowTooLarge,
     #[error("cannot encode the type of a column: {0}")]
     Arrow(#[from] ArrowError),
+}
+
+impl From<EncodeError> for SqlError {
+    fn from(error: EncodeError) -> Self {
+        let sqlstate = match &error {
+            EncodeError::Numeric(error) => error.sqlstate(),
+            EncodeError::OutOfRange { .. } => sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+            EncodeError::Uuid { .. } => sqlstate::INVALID_TEXT_REPRESENTATION,
+            EncodeError::Ragged => sqlstate::ARRAY_SUBSCRIPT_ERROR,
+            EncodeError::Columns { .. } => sqlstate::TOO_MANY_COLUMNS,
+            EncodeError::RowTooLarge => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            EncodeError::Arrow(_) => sqlstate::DATA_EXCEPTION,
+        };
+        Self::new(sqlstate, error.to_string())
+    }
 }
 
 /// Why a text is not a date, a time or an interval.

@@ -24,7 +24,6 @@ use utoipa::ToSchema;
 use super::parameters::{JsonParameter, bind};
 use super::{Api, configure, problem, run};
 use crate::listed_statements;
-use crate::termination::sql_error;
 
 const ROWS_DEFAULT: usize = 1000;
 const ROWS_MAX: usize = 10_000;
@@ -197,7 +196,7 @@ impl SqlResult {
         let mut result = Self { columns: columns.collect(), ..Self::default() };
         let mut count = 0;
         while let Some(batch) = batches.try_next().await.map_err(to_sql_error)? {
-            result.add(&schema, &batch, limit, zone).map_err(|error| sql_error(&error))?;
+            result.add(&schema, &batch, limit, zone).map_err(SqlError::from)?;
             count += batch.num_rows();
 
             // The tag of a write must count all its rows.

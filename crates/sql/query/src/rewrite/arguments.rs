@@ -2,7 +2,7 @@
 //!
 //! Named arguments such as `make_interval(days => 3)` are put in their positions, missing ones get their defaults, and
 //! `VARIADIC` arrays are expanded. A whole row as the argument of a JSON function, as in `to_json(t)`, is converted to
-//! an object.
+//! an object, and `t::text` to the text of a record.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
@@ -92,15 +92,45 @@ pub(super) fn constant_sort_keys(function: &mut Function) {
 }
 
 pub(super) fn values(function: &mut Function) -> Vec<&mut Expr> {
-    let all = if let FunctionArguments::List(list) = &mut function.args { &mut list.args[..] } else { &mut [] };
+    if let FunctionArguments::List(list) = &mut function.args { unnamed(&mut list.args) } else { Vec::new() }
+}
+
+pub(super) fn unnamed(all: &mut [FunctionArg]) -> Vec<&mut Expr> {
     let values = all.iter_mut().filter_map(|each| {
         if let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = each { Some(value) } else { None }
     });
     values.collect()
 }
 
+/// The row of a relation in FROM.
+pub(super) struct WholeRow {
+    /// The name and the value of each column.
+    pub columns: Vec<(Expr, Expr)>,
+    /// If an outer join can lack the row, a value that is NULL only then.
+    pub present: Option<Expr>,
+}
+
+/// Converts the rows that `expr` passes to a JSON function, or casts to text. `relation` looks up a name in FROM.
+pub(super) fn convert_whole_rows(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Option<WholeRow>) {
+    rows_as_json(expr, &mut |table| {
+        let WholeRow { columns, present } = relation(table)?;
+        let row = call("json_of_row", columns.into_iter().flat_map(<[Expr; 2]>::from).collect());
+        Some(present.into_iter().fold(row, |row, present| call("json_if_present", vec![row, present])))
+    });
+
+    // The cast to text has become this call.
+    if let Expr::Function(function) = expr
+        && last(&function.name).as_deref() == Some("daybook_text")
+        && let [Expr::Identifier(table)] = &values(function)[..]
+        && let Some(WholeRow { columns, present }) = relation(&folded(table))
+    {
+        let present = present.unwrap_or_else(|| text(""));
+        *expr = call("row_text", [present].into_iter().chain(columns.into_iter().map(|(_, value)| value)).collect());
+    }
+}
+
 /// Converts the rows among the arguments of a JSON function. `relation` converts the name of a relation in FROM.
-pub(super) fn rows_as_json(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Option<Expr>) {
+fn rows_as_json(expr: &mut Expr, relation: &mut dyn FnMut(&str) -> Option<Expr>) {
     let Expr::Function(function) = expr else { return };
     let Some(name) = last(&function.name).filter(|name| TO_JSON.contains(&&**name)) else { return };
     let FunctionArguments::List(list) = &mut function.args else { return };

@@ -59,6 +59,19 @@ pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
     Ok(())
 }
 
+/// Rewrites `text::bit(n)::bigint`, and the same with `int`. There is no other use of the type `bit`.
+pub(super) fn bits_as_integer(expr: &mut Expr) {
+    let Expr::Cast { expr: bits, data_type, .. } = &*expr else { return };
+    let Expr::Cast { expr: text, data_type: DataType::Bit(Some(length)), .. } = &**bits else { return };
+    let function = match data_type {
+        DataType::Int(_) | DataType::Integer(_) | DataType::Int4(_) => "bits_as_int",
+        DataType::BigInt(_) | DataType::Int8(_) => "bits_as_bigint",
+        _ => return,
+    };
+    let value = call(function, vec![(**text).clone(), Expr::value(Value::Number(length.to_string(), false))]);
+    *expr = super::synonyms::cast(value, data_type.clone());
+}
+
 /// The type `"char"` of the catalog is one byte, which a text can give as an octal escape. Here it is the first character.
 fn refuse_byte_as_char(cast: &Expr) -> Result<(), SqlError> {
     let Expr::Cast { expr: inner, data_type: DataType::Custom(name, _), .. } = cast else { return Ok(()) };

@@ -1,16 +1,17 @@
-//! Finds the types that a query declares for its parameters with casts, as in `$1::uuid`. A driver asks for these types
-//! before it sends the values, and the planner needs them before it begins. This file also adds a cast where the
-//! planner would misread a parameter.
+//! Finds the types that a query declares for its parameters with casts, as in `$1::uuid`, or by passing them to
+//! functions. A driver asks for these types before it sends the values, and the planner needs them before it begins.
+//! This file also adds a cast where the planner would misread a parameter.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, DataType, ExactNumberInfo, Expr, Query, Value, ValueWithSpan,
+    ArrayElemTypeDef, BinaryOperator, DataType, ExactNumberInfo, Expr, Query, Select, TableFactor, Value, ValueWithSpan,
 };
 use daybook_value::NUMERIC;
 
+use super::argument_types::{conditions, typed_operands, typed_operands_in_from};
 use super::literals::string;
 use super::synonyms;
 use crate::typing::element;
@@ -21,22 +22,43 @@ use crate::{SqlError, visit_expressions};
 ///
 /// In PostgreSQL, the first use of a parameter decides. So in `$1 = '' OR id = $1::uuid`, it is a text, and can be empty.
 pub fn cast_parameters(query: &Query) -> BTreeMap<usize, DataType> {
-    let mut casts = BTreeMap::new();
-    visit_expressions(&mut query.clone(), &mut |expr| {
-        if let Expr::BinaryOp { left, op: BinaryOperator::Eq | BinaryOperator::NotEq, right } = expr
-            && let Some(number) = number(left)
-            && string(right).is_some()
-        {
-            casts.entry(number).or_insert(DataType::Text);
+    let mut declared = Declared::default();
+    let _ = walk(&mut query.clone(), &mut declared);
+    declared.0
+}
+
+#[derive(Default)]
+struct Declared(BTreeMap<usize, DataType>);
+
+impl Declared {
+    fn add(&mut self, operands: Vec<(&mut Expr, DataType)>) -> ControlFlow<SqlError> {
+        for (operand, data_type) in operands {
+            if let Some((number, data_type)) = number(operand).zip(unbounded(&data_type)) {
+                self.0.entry(number).or_insert(data_type);
+            }
         }
-        if let Expr::Cast { expr, data_type, .. } = expr
-            && let Some(number) = number(expr)
-            && let Some(data_type) = unbounded(data_type)
-        {
-            casts.entry(number).or_insert(data_type);
-        }
-    });
-    casts
+        ControlFlow::Continue(())
+    }
+}
+
+impl Pass for Declared {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        self.add(conditions(select.selection.iter_mut().chain(&mut select.having)))
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        self.add(typed_operands_in_from(factor))
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        self.add(match expr {
+            Expr::BinaryOp { left, op: BinaryOperator::Eq | BinaryOperator::NotEq, right } => {
+                Vec::from_iter(string(right).map(|_| (&mut **left, DataType::Text)))
+            }
+            Expr::Cast { expr, data_type, .. } => vec![(expr, data_type.clone())],
+            other => typed_operands(other),
+        })
+    }
 }
 
 /// Casts each parameter that is an array of `numeric` to its own type. Without a cast, the planner takes its elements for bytes.

@@ -44,6 +44,22 @@ pub(super) fn quantified_row(expr: &mut Expr) {
     }
 }
 
+/// Rewrites `(a, b) > (SELECT x, y …)` as `(SELECT (a, b) > (x, y) FROM …)`, because a subquery can have only one value.
+pub(super) fn compared_row(expr: &mut Expr) {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+
+    if let Expr::BinaryOp { left, op: op @ (Eq | NotEq | Lt | LtEq | Gt | GtEq), right } = &*expr
+        && let Expr::Subquery(subquery) = &**right
+        && let Some(items) = rows::columns(left)
+        && let (names, _) = row_equality(&items)
+        && let test = format!("{} {op} ROW({names})", printed(&**left))
+        && let Ok(query) =
+            parse_query(&format!("SELECT {test} FROM ({}) AS {IN_RELATION} ({names})", printed(&**subquery)))
+    {
+        *expr = Expr::Subquery(Box::new(query));
+    }
+}
+
 /// Rewrites `(a, b) IN (SELECT x, y …)` as `EXISTS (SELECT 1 … WHERE x = a AND y = b)`. This is not valid for NOT IN,
 /// because of NULLs.
 pub(super) fn row_in(expr: &mut Expr) {

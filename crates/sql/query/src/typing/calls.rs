@@ -48,6 +48,7 @@ const ANY_TYPE: &[&str] = &[
     "named_struct",
     "num_nonnulls",
     "num_nulls",
+    "row_text",
     "struct",
     "to_char",
 ];
@@ -112,8 +113,6 @@ pub(super) fn typed(call: &mut ScalarFunction, schema: &DFSchema) -> Result<Opti
             return when(is_equal.is_not_true(), take(&mut args[0])).end().map(Some);
         }
         "greatest" | "least" | "nullif" => return choice(call, schema).map(Some),
-        // The session infers the type of the parameter in `x = ANY($1)` from this call, and plans again.
-        "array_has" if matches!(&args[..], [Expr::Placeholder(array), _] if array.field.is_none()) => {}
         "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => {
             let mut compared = operands(args.iter_mut().take(2), schema);
             // `= ANY` is an operator, which compares a `real` with another number as a double.

@@ -236,13 +236,6 @@ impl Typing {
                 }
                 self.read_alike(&mut operands(results.into_iter().chain(case.else_expr.as_deref_mut()), schema))
             }
-            // The query is planned again when the parameter of `= ANY ($1)` has its type.
-            Expr::ScalarFunction(call)
-                if call.name() == "array_has"
-                    && matches!(call.args.first(), Some(Expr::Placeholder(array)) if array.field.is_none()) =>
-            {
-                Ok(())
-            }
             Expr::ScalarFunction(call) if TESTING.contains(&call.name()) => {
                 self.read_compared(&mut operands(call.args.iter_mut().take(2), schema))
             }

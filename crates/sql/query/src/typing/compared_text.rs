@@ -199,8 +199,6 @@ fn function(call: &mut ScalarFunction, found: Comparison, schema: &DFSchema) -> 
         // The array of an ordered-set aggregate is already sorted.
         "array_element" | "array_slice" | "percentile_disc_of" => return Ok(Some(found)),
         "mode_of" if found.is_equal_as_text() => return Ok(Some(found)),
-        // The query is planned again when this call has given the parameter its type.
-        "array_has" if matches!(values.first(), Some((Expr::Placeholder(array), _)) if array.field.is_none()) => {}
         "array_has" | "array_has_all" | "array_has_any" | "array_position" | "array_positions" => equatable(values)?,
         // The text of an array has the printed form of each element, which can differ from its cast to text.
         "daybook_text" if values.iter().any(|(value, schema)| type_of(value, schema).is_nested()) => {}

@@ -50,6 +50,8 @@ pub(crate) enum LockAction {
     Try(LockScope),
     Unlock,
     UnlockAll,
+    /// Only waits. The holder of a lock does that to notice the end of its session at once.
+    Sleep(Duration),
 }
 
 /// One call of such a function.

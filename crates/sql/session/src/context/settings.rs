@@ -165,12 +165,7 @@ const ROWS: &[Row] = &[
     ),
     row("daybook.last_token", "", Kind::Fixed, "The token for daybook.lsn."),
     reported("application_name", "", Kind::Text, "The name of the client application."),
-    reported(
-        "client_encoding",
-        "UTF8",
-        Kind::OneOf(&["UTF8", "UTF-8", "unicode", "SQL_ASCII"]),
-        "Text is encoded as UTF-8.",
-    ),
+    reported("client_encoding", "UTF8", Kind::OneOf(&["UTF8", "unicode", "SQL_ASCII"]), "Text is encoded as UTF-8."),
     reported("DateStyle", "ISO, MDY", Kind::DateStyle, "Dates are displayed in ISO 8601 format."),
     reported("IntervalStyle", "postgres", Kind::OneOf(&["postgres"]), "The display format of intervals."),
     reported("TimeZone", "UTC", Kind::Zone, "The time zone for reading and displaying timestamps."),
@@ -577,7 +572,7 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
         Kind::Choice(names) => Some(value.to_ascii_lowercase())
             .filter(|value| names.contains(&value.as_str()))
             .ok_or_else(|| invalid().with_hint(format!("use {}", names.join(" or ")))),
-        Kind::OneOf(names) => match names.iter().find(|name| name.eq_ignore_ascii_case(value)) {
+        Kind::OneOf(names) => match names.iter().find(|name| letters_and_digits(name) == letters_and_digits(value)) {
             Some(_) => Ok(names[0].to_owned()),
             None => {
                 Err(SqlError::unsupported(format!("parameter \"{}\" does not support the value \"{value}\"", row.name))
@@ -585,6 +580,11 @@ fn checked(row: &Row, value: &str) -> Result<String, SqlError> {
             }
         },
     }
+}
+
+/// As in PostgreSQL, `'utf-8'` with its quotes names the encoding `UTF8`.
+fn letters_and_digits(name: &str) -> String {
+    name.chars().filter(|each| each.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 fn milliseconds(text: &str) -> Option<u64> {

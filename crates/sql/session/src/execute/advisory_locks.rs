@@ -66,9 +66,15 @@ fn with_results(row: &RecordBatch, columns: &[usize], results: Vec<ScalarValue>)
 }
 
 async fn make_call(session: &mut SessionState, call: LockCall) -> Result<ScalarValue, SqlError> {
-    session.at.permit_effect(call.function)?;
+    if !matches!(call.action, LockAction::Sleep(_)) {
+        session.at.permit_effect(call.function)?;
+    }
     let void = ScalarValue::from("");
     match (call.action, call.lock) {
+        (LockAction::Sleep(duration), _) => {
+            tokio::time::sleep(duration).await;
+            Ok(void)
+        }
         (LockAction::UnlockAll, _) => {
             session.locks.release_of_session();
             Ok(void)

@@ -8,6 +8,7 @@ use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_query::SqlError;
 use daybook_statement::CopyFormat;
+use daybook_text::ErrorCause;
 use daybook_value::type_of_field;
 
 use crate::context::backend::Backend;
@@ -59,7 +60,8 @@ impl Answer {
         if described.is_some_and(|described| Arc::ptr_eq(described, schema) || types(described) == types(schema)) {
             return Ok(());
         }
-        Err(SqlError::unsupported("cached plan must not change result type").with_hint("Prepare the statement again."))
+        let error = SqlError::unsupported("cached plan must not change result type");
+        Err(SqlError { cause: Some(ErrorCause::ChangedResultType), ..error }.with_hint("Prepare the statement again."))
     }
 }
 

@@ -9,6 +9,7 @@ use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::{Growth, ProcessorUse};
 use daybook_query::{SqlError, misplaced_lock, to_sql_error, without_marks};
+use daybook_statement::query::types_of;
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 use daybook_view::CostPart;
@@ -75,7 +76,7 @@ async fn explain_query(
 ) -> Result<Answer, SqlError> {
     let context = session.context();
     let names = Arc::new(session.names());
-    let planned = plan_with_locks(&context, &names, query, &[])?;
+    let planned = plan_with_locks(&context, &names, query, &types_of(parameters))?;
     if analyze && planned.locking.is_some() {
         return Err(misplaced_lock());
     }

@@ -74,6 +74,8 @@ pub(crate) struct RequestState {
     pub is_pipelined: bool,
     /// The columns that the client expects from the running statement, if it has prepared it.
     pub described: Option<SchemaRef>,
+    /// For each of these columns, whether the client wants it in binary format.
+    pub binary_columns: Vec<bool>,
     /// Whether the running statement is one of `APPLY PROJECT`.
     pub is_project: bool,
     /// Remains set if a statement is interrupted while it commits rows.

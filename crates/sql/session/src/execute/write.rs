@@ -47,6 +47,7 @@ mod policies;
 mod policy_plan;
 pub(crate) mod reads;
 mod refresh;
+mod returning;
 mod rows;
 pub(crate) mod run;
 mod skip_records;
@@ -72,7 +73,6 @@ use self::alter_table::{alter_table, restart_all};
 use self::begin::{begin_write, write_snapshot};
 use self::buffer::with_writes;
 use self::change_keyless_rows::{refuse_truncate_of_read_topic, refuse_unseen_truncate};
-use self::commit::commit_implicit;
 use self::commit_rows::own_topic;
 use self::create_table::create_table_and_topic;
 use self::merge::execute_merge;
@@ -80,6 +80,7 @@ use self::policies::refuse_restricted_truncate;
 use self::reads::begin_reads;
 use self::refresh::create::create_scheduled_view;
 use self::refresh::refresh_view;
+use self::returning::commit_before_answer;
 use self::rows::write_rows;
 use self::target::{require_on_table, target_table};
 use super::pending::change_definition;
@@ -169,14 +170,6 @@ pub(crate) async fn execute_write(session: &mut SessionState, work: Work<'_>) ->
             reserve_tables(session, work).await?;
         }
     }
-}
-
-/// The rows of `RETURNING` are sent after the commit, so whatever could refuse them must be checked first.
-async fn commit_before_answer(session: &mut SessionState, answer: Answer) -> Result<Answer, SqlError> {
-    if let Some(described) = &session.request.described {
-        answer.check_types(Some(described))?;
-    }
-    commit_implicit(session).await.map(|()| answer)
 }
 
 /// Makes other SQL transactions wait with their changes of the tables of `work`, until this transaction has ended.

@@ -56,7 +56,14 @@ impl Session {
             Kind::Write(write) => describe::describe_writes(&mut self.state, std::slice::from_ref(&**write), given)?,
             Kind::Merge(clauses) => describe::describe_writes(&mut self.state, clauses, given)?,
             Kind::Erase(erase) => erase::describe(&self.state, erase, given)?,
-            Kind::Explain { .. } | Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
+            Kind::Explain { statement, .. } => {
+                let parameters = match &**statement {
+                    Kind::Query(query) => query::plan_query(&mut self.state, kind, query, given)?.parameters.clone(),
+                    _ => Vec::new(),
+                };
+                Described { parameters, ..texts(&["QUERY PLAN"]) }
+            }
+            Kind::ExplainView(_) => texts(&["QUERY PLAN"]),
             Kind::Setting(SettingStatement::Show(name)) => texts(&[setting::shown_name(name)]),
             Kind::Show(show) => texts(show.columns()),
             Kind::Project(_) => texts(&crate::execute::project::changes::COLUMNS),

@@ -64,13 +64,14 @@ impl Session {
         self.state.request.is_pipelined = is_pipelined;
         // A project that was cancelled has left it set.
         self.state.request.is_project = false;
-        self.state.request.described = None;
+        self.set_described(None, Vec::new());
     }
 
-    /// Says which columns the client expects from the next statement. A write that would return others fails before its
-    /// commit. Call it after [`Self::set_pipelined`].
-    pub fn set_described(&mut self, schema: Option<SchemaRef>) {
+    /// Says which columns the client expects from the next statement, and which of them in binary format. A write
+    /// whose result could not be sent fails before its commit. Call it after [`Self::set_pipelined`].
+    pub fn set_described(&mut self, schema: Option<SchemaRef>, binary_columns: Vec<bool>) {
         self.state.request.described = schema;
+        self.state.request.binary_columns = binary_columns;
     }
 
     /// Commits the implicit transaction of a request, if it is still open.

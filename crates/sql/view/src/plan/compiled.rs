@@ -141,6 +141,7 @@ impl Compiled {
         restrict: Restrict<'_>,
     ) -> Result<Self, SqlError> {
         let context = QueryContext::in_time_zone(restrict(Arc::clone(names) as _), time_zone);
+        let context = context.filtering_first(names.filters_first);
         let plan = context.maintainable_stored(select)?;
         let planned_columns = context.collated_columns(&plan)?;
         let plan = optimize_for_maintenance(plan, context.state()).map_err(refused)?;

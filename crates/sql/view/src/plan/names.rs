@@ -60,6 +60,8 @@ pub(crate) struct DefinedNames {
     pub reads_stored_tables: bool,
     /// Whether the view keeps the events of streams that are deleted or truncated later. See [`Binding::keeps_events`].
     pub keeps_events: bool,
+    /// See [`Binding::filters_first`].
+    pub filters_first: bool,
     /// False if the query is planned only to learn what it uses.
     is_maintained: bool,
     /// The definitions as the query sees them. For a bound view, these come from its binding, while
@@ -119,6 +121,7 @@ impl DefinedNames {
             definitions: Arc::clone(&planner.definitions),
             reads_stored_tables: true,
             keeps_events: planner.keeps_events,
+            filters_first: planner.filters_first,
             is_maintained: true,
             planner,
             bound: BTreeMap::new(),
@@ -140,6 +143,7 @@ impl DefinedNames {
             definitions,
             reads_stored_tables: binding.reads_stored_tables,
             keeps_events: binding.keeps_events,
+            filters_first: binding.filters_first,
             is_maintained: true,
             planner,
             bound: binding.inputs.clone(),

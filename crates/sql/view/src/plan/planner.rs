@@ -25,6 +25,8 @@ pub(crate) struct Planner {
     pub definitions: Arc<SqlCatalog>,
     /// Whether the views that it binds keep the events of streams that are deleted later ([`Binding::keeps_events`]).
     pub keeps_events: bool,
+    /// The value of [`Binding::filters_first`] for the views that it binds.
+    pub filters_first: bool,
     /// The shapes of the running views, by the names of their *states*. A state is the stored data of one version of a
     /// view. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
@@ -34,11 +36,21 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub fn new(definitions: Arc<SqlCatalog>, running: BTreeMap<String, Arc<Shape>>) -> Self {
-        Self { definitions, keeps_events: false, running: Arc::new(running), planned: Arc::default() }
+        Self {
+            definitions,
+            keeps_events: false,
+            filters_first: true,
+            running: Arc::new(running),
+            planned: Arc::default(),
+        }
     }
 
     pub fn keeping_events(self, keeps_events: bool) -> Self {
         Self { keeps_events, ..self }
+    }
+
+    pub fn filtering_first(self, filters_first: bool) -> Self {
+        Self { filters_first, ..self }
     }
 
     /// Plans a new view. Also refuses a constant that fails; an existing view with one runs until a row reaches it.
@@ -70,6 +82,7 @@ impl Planner {
             topics: compiled.topics(),
             reads_stored_tables: true,
             keeps_events: self.keeps_events,
+            filters_first: self.filters_first,
             ..Binding::default()
         };
         // From its binding, a view sees the tables that a source copies without the values of their enums. So the query

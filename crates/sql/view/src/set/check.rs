@@ -73,14 +73,14 @@ impl Checker<'_> {
         definitions: Arc<SqlCatalog>,
         appends: bool,
     ) -> Result<Checked, SqlError> {
-        let planner = self.views.planner(Arc::clone(&definitions)).keeping_events(appends);
+        // All members must compute the same rows.
+        let is_upgraded = self.views.shard().rules() >= RulesVersion::SAFE_DEFAULTS;
+        let planner = self.views.planner(Arc::clone(&definitions)).keeping_events(appends).filtering_first(is_upgraded);
         let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
         // The present ends of the event topics, so that every member omits the same already deleted events.
         let hiding_cuts = compiled.present_hiding_cuts(self.views.shard())?;
         let recursion_limit = create.options.get("recursion_limit").cloned();
-        // All members must compute the same rows.
-        let counts_exactly = self.views.shard().rules() >= RulesVersion::SAFE_DEFAULTS;
-        let binding = Binding { recursion_limit, counts_exactly, hiding_cuts, ..binding };
+        let binding = Binding { recursion_limit, counts_exactly: is_upgraded, hiding_cuts, ..binding };
         let compiled = self.with_ordered_joins(compiled.with_options_of(&binding)?, &definitions)?;
         let binding = Binding { join_order: compiled.join_order.clone(), ..binding };
         let shape = compiled.shape()?;

@@ -319,9 +319,9 @@ impl Draft {
     /// Whether the state that runs with the binding `old` is also valid for the binding `new`.
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
-        let planner = self.planner().keeping_events(old.keeps_events);
-        let Binding { reads_stored_tables, counts_exactly, .. } = *old;
-        let new_plan = planner.plan(&Binding { reads_stored_tables, counts_exactly, ..new.clone() })?;
+        let Binding { reads_stored_tables, counts_exactly, filters_first, .. } = *old;
+        let planner = self.planner().keeping_events(old.keeps_events).filtering_first(filters_first);
+        let new_plan = planner.plan(&Binding { reads_stored_tables, counts_exactly, filters_first, ..new.clone() })?;
 
         // A plan does not show everything about a table or a function.
         let redefined = new.inputs.keys().filter(|name| self.redefined.contains(*name));

@@ -14,8 +14,6 @@ use daybook_types::Lsn;
 use daybook_value::{JsonRows, JsonStyle, Zone};
 use serde_json::{Value, json};
 
-use crate::termination::sql_error;
-
 /// A chunk ends with the row that exceeds this size.
 const CHUNK_BYTES_MAX: usize = 16 * 1024;
 const CHUNK_ROWS_MAX: usize = 256;
@@ -46,13 +44,13 @@ impl Messages {
         assert_eq!(rows.num_rows(), diffs.len(), "each row has a diff");
         let rows = rows.slice(*sent, CHUNK_ROWS_MAX.min(diffs.len() - *sent));
         let columns = Vec::from_iter(0..rows.num_columns());
-        let json = JsonRows::new(&rows, &columns, JsonStyle::Postgres(zone)).map_err(|error| sql_error(&error))?;
+        let json = JsonRows::new(&rows, &columns, JsonStyle::Postgres(zone)).map_err(SqlError::from)?;
         let id = self.id.as_ref().map(|id| format!("\"id\":{id},")).unwrap_or_default();
 
         let mut chunk = String::new();
         for row in 0..rows.num_rows() {
             // Stored JSON may have newlines between tokens, which would end the field.
-            let object = json.object(row).map_err(|error| sql_error(&error))?.replace(['\n', '\r'], " ");
+            let object = json.object(row).map_err(SqlError::from)?.replace(['\n', '\r'], " ");
             chunk += &format!("data: {{{id}\"lsn\":{lsn},\"diff\":{},\"row\":{object}}}\n\n", diffs[*sent]);
             *sent += 1;
             if chunk.len() > CHUNK_BYTES_MAX {

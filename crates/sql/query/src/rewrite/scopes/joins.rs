@@ -26,7 +26,7 @@ use super::{
 };
 use crate::SqlError;
 use crate::build::call;
-use crate::rewrite::arguments::rows_as_json;
+use crate::rewrite::arguments::{WholeRow, convert_whole_rows};
 use crate::rewrite::literals::text;
 use crate::rewrite::output_name;
 use crate::rewrite::result_names::marked;
@@ -320,20 +320,19 @@ fn count_present_rows(
     let mut counted = HashSet::new();
     let mut count = |expr: &mut Expr| {
         counted_relation_as_wildcard(expr, scope, outer);
-        rows_as_json(expr, &mut |table| {
+        convert_whole_rows(expr, &mut |table| {
             let columns = scope
                 .relation(table)
                 .filter(|_| !scope.is_partial && !scope.has(table) && !renamed.contains(table))?
                 .columns
                 .as_ref()?;
             let column = |name: &str| Expr::CompoundIdentifier(vec![quoted(table), quoted(name)]);
-            let row =
-                call("json_of_row", columns.iter().flat_map(|name| [text(output_name(name)), column(name)]).collect());
-            if !names.iter().flatten().any(|name| name == table) {
-                return Some(row);
-            }
-            counted.insert(table.to_owned());
-            Some(call("json_if_present", vec![row, column(PRESENT)]))
+            let is_optional = names.iter().flatten().any(|name| name == table);
+            counted.extend(is_optional.then(|| table.to_owned()));
+            Some(WholeRow {
+                columns: columns.iter().map(|name| (text(output_name(name)), column(name))).collect(),
+                present: is_optional.then(|| column(PRESENT)),
+            })
         });
         if let Expr::Function(function) = expr
             && let FunctionArguments::List(list) = &mut function.args
@@ -354,6 +353,7 @@ fn count_present_rows(
         Ok(())
     };
     visit_own_expressions(&mut select.projection, &mut count)?;
+    visit_own_expressions(&mut select.selection, &mut count)?;
     visit_own_expressions(&mut select.having, &mut count)?;
     order.iter_mut().try_for_each(|key| visit_own_expressions(key, &mut count))?;
     for (factor, name) in optional.into_iter().zip(names) {

@@ -1,8 +1,10 @@
-//! `pg_advisory_lock` and the related functions.
+//! `pg_advisory_lock` and the related functions, and `pg_sleep`, which also waits.
 //!
 //! A scalar function cannot wait without blocking a thread, and the optimizer can remove or repeat it. So a call only
 //! records its arguments and returns a placeholder. When the query has ended, the session makes the calls in their order,
 //! and puts their results into the row. For this, the query must have one row, and each call must be a whole column.
+
+use std::time::Duration;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::TreeNodeRecursion;
@@ -18,7 +20,7 @@ use crate::context::advisory_locks::{LockAction, LockCall, LockScope};
 use crate::plan::names::SessionNames;
 
 /// The name of each function, and what it does. One whose name ends with `_shared` concerns a shared lock.
-pub(super) const FUNCTIONS: [(&str, LockAction); 11] = [
+pub(super) const FUNCTIONS: [(&str, LockAction); 12] = [
     ("pg_advisory_lock", LockAction::Wait(LockScope::Session)),
     ("pg_advisory_lock_shared", LockAction::Wait(LockScope::Session)),
     ("pg_advisory_xact_lock", LockAction::Wait(LockScope::Transaction)),
@@ -30,6 +32,7 @@ pub(super) const FUNCTIONS: [(&str, LockAction); 11] = [
     ("pg_advisory_unlock", LockAction::Unlock),
     ("pg_advisory_unlock_shared", LockAction::Unlock),
     ("pg_advisory_unlock_all", LockAction::UnlockAll),
+    ("pg_sleep", LockAction::Sleep(Duration::ZERO)),
 ];
 
 /// The possible numbers of arguments, and the type of the result. An empty text stands for PostgreSQL's `void`.
@@ -38,6 +41,7 @@ pub(super) fn signature(action: LockAction) -> (&'static [usize], DataType) {
         LockAction::Wait(_) => (&[1, 2], DataType::Utf8),
         LockAction::Try(_) | LockAction::Unlock => (&[1, 2], DataType::Boolean),
         LockAction::UnlockAll => (&[0], DataType::Utf8),
+        LockAction::Sleep(_) => (&[1], DataType::Utf8),
     }
 }
 
@@ -54,21 +58,12 @@ pub(crate) fn lock_columns(plan: &LogicalPlan) -> Result<Vec<usize>, SqlError> {
     if columns.len() == calls { Ok(columns) } else { Err(misplaced_lock_call()) }
 }
 
-/// The numbers of the parameters that are the keys of a call, with their types.
-pub(crate) fn key_parameters(expr: &Expr) -> Vec<(usize, DataType)> {
-    let Expr::ScalarFunction(call) = expr else { return Vec::new() };
-    let kind = if call.args.len() == 1 { DataType::Int64 } else { DataType::Int32 };
-    let parameter = |argument: &Expr| match argument {
-        Expr::Placeholder(placeholder) => Some((placeholder.id.strip_prefix('$')?.parse().ok()?, kind.clone())),
-        _ => None,
-    };
-    if is_call(expr) { call.args.iter().filter_map(parameter).collect() } else { Vec::new() }
-}
-
 pub(crate) fn misplaced_lock_call() -> SqlError {
-    SqlError::unsupported("a function for advisory locks must be a whole column of a SELECT statement without FROM")
-        .with_detail("in a view, an expression, a subquery or another statement, a call could be skipped or repeated")
-        .with_hint("send a statement such as SELECT pg_try_advisory_lock(42)")
+    SqlError::unsupported(
+        "pg_sleep or a function for advisory locks must be a whole column of a SELECT statement without FROM",
+    )
+    .with_detail("in a view, an expression, a subquery or another statement, a call could be skipped or repeated")
+    .with_hint("send a statement such as SELECT pg_try_advisory_lock(42)")
 }
 
 /// Records a call, and returns a placeholder for its result.
@@ -78,7 +73,10 @@ pub(super) fn call(
     action: LockAction,
     args: &ScalarFunctionArgs,
 ) -> Result<ColumnarValue> {
-    let keys = args.args.iter().map(|argument| key(function, argument)).collect::<Result<Option<Vec<_>>>>()?;
+    let (action, keys) = match action {
+        LockAction::Sleep(_) => (LockAction::Sleep(duration(&args.args[0])?), None),
+        _ => (action, args.args.iter().map(|argument| key(function, argument)).collect::<Result<Option<Vec<_>>>>()?),
+    };
     let is_shared = function.ends_with("_shared");
     let lock = match keys.as_deref() {
         Some([key]) => Some(AdvisoryLock { key: *key, is_pair: false, is_shared }),
@@ -89,6 +87,16 @@ pub(super) fn call(
     let mut calls = names.at.lock_calls.lock();
     calls.as_mut().ok_or_else(|| external(misplaced_lock_call()))?.push(LockCall { function, action, lock });
     Ok(ColumnarValue::Scalar(ScalarValue::try_from(&signature(action).1)?))
+}
+
+/// As in PostgreSQL, NULL and a negative number of seconds do not wait.
+fn duration(seconds: &ColumnarValue) -> Result<Duration> {
+    Ok(match ScalarValue::try_from_array(&seconds.to_array(1)?, 0)?.cast_to(&DataType::Float64)? {
+        ScalarValue::Float64(Some(seconds)) if seconds > 0.0 => {
+            Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+        }
+        _ => Duration::ZERO,
+    })
 }
 
 fn key(function: &str, argument: &ColumnarValue) -> Result<Option<i64>> {

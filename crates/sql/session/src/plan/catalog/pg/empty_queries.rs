@@ -5,10 +5,10 @@
 //! the syntax tree are replaced by that answer.
 
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectNamePart, Query,
-    Select, SetExpr, TableFactor, Value,
+    ArrayElemTypeDef, CaseWhen, CastKind, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
+    ObjectNamePart, Query, Select, SetExpr, TableFactor, Value,
 };
-use daybook_query::{column_names, visit_expressions};
+use daybook_query::{build, column_names, visit_expressions};
 
 use super::empty;
 
@@ -36,6 +36,15 @@ pub(crate) fn fill(query: &mut Query) {
                 }
                 _ => return,
             },
+            Expr::Case { operand: None, conditions, else_result, .. } => {
+                if let [CaseWhen { condition, result }] = &conditions[..]
+                    && else_result.as_ref().is_none_or(|other| other.to_string() == "NULL")
+                    && let Some(data_type) = type_of_lacking_details(condition, result)
+                {
+                    *expr = build::cast(Expr::value(Value::Null), data_type);
+                }
+                return;
+            }
             // These columns hold the name of a function, and the OID 0 is written as `-`.
             Expr::BinaryOp { left, right, .. } => {
                 if let Expr::Identifier(column) = &**left
@@ -53,6 +62,17 @@ pub(crate) fn fill(query: &mut Query) {
                 Expr::Cast { kind: CastKind::Cast, expr: Box::new(Expr::value(Value::Null)), data_type, format: None };
         }
     });
+}
+
+/// A driver reads the base type of a domain, or the attributes of a composite type, with `CASE WHEN t.typtype = 'd' THEN
+/// (subquery) END`. There are no such types. Returns a type for the NULL, which the driver must know without a lookup.
+fn type_of_lacking_details(condition: &Expr, result: &Expr) -> Option<DataType> {
+    let condition = matches!(result, Expr::Subquery(_)).then(|| condition.to_string())?;
+    match condition.split_once('.')?.1 {
+        "typtype = 'd'" => Some(DataType::Int(None)),
+        "typtype = 'c'" => Some(DataType::Array(ArrayElemTypeDef::SquareBracket(Box::new(DataType::Text), None))),
+        _ => None,
+    }
 }
 
 fn walk<'a>(body: &'a SetExpr, first: &mut Option<&'a Select>) -> Option<()> {
