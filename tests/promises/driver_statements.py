@@ -41,6 +41,9 @@ WITH_PARAMETERS = {
         ("2027-03-04", "2027-03-04 05:06+00", "{}", "{z}", "0.75"),
     "id FROM items WHERE price = ANY($1) OR md5(name)::uuid = ANY($2) ORDER BY id": ("{5.001,4.25}", "{D41D8CD9-8F00-B204-E980-0998ECF8427E}"),
     "a.id FROM items a JOIN items b ON b.id = ANY($1) AND a.id = b.id + 1 ORDER BY 1": ("{1,2}",),
+    "array_append(ARRAY[id], $1), $2 = ANY(ARRAY[md5(name)::uuid]), array_position(ARRAY[price], $3), array_remove(ARRAY[day], $4) FROM items ORDER BY id":
+        ("7", "D41D8CD9-8F00-B204-E980-0998ECF8427E", "5.0", "2027-01-02"),
+    "coalesce($1, price), $2, $1 FROM items ORDER BY id": ("0.123456789012345", "x"),
     "id + $1, weight * $2, id % $3, at + $4, day - $5 FROM items ORDER BY id": ("1", "1.5", "2", "1 day", "2027-01-01"),
     "id FROM items WHERE id = ANY($1) AND name <> ALL($2) AND price BETWEEN $3 AND $4 ORDER BY id": ("{1,3}", "{x}", "1", "9"),
     "id FROM items WHERE (price, id) > ($1, $2) ORDER BY id": ("5", "1"),
@@ -63,6 +66,9 @@ WITHOUT_PARAMETERS = (
     "id, (price, id) <= (SELECT price, id FROM items ORDER BY price DESC LIMIT 1), (id, weight) = (SELECT 3, 1.0), (id, 1) <> (SELECT 1, 1 WHERE false) FROM items ORDER BY id",
     "id FROM items WHERE (price, id) > (SELECT price, id FROM items)",
     "id FROM items WHERE (price, id) > (SELECT price, id, name FROM items WHERE id = 1)",
+    """'{1}'::pg_catalog._int4, '{a}'::"pg_catalog"."_text", '{D41D8CD9-8F00-B204-E980-0998ECF8427E}'::_uuid""",
+    "id FROM items WHERE EXISTS (SELECT 1 FROM (SELECT id + 1 AS items FROM items) parts WHERE parts.items = items.id) ORDER BY id",
+    "id, (SELECT * FROM (VALUES (2), (3)) v (name) WHERE name = name.id), (SELECT max(b.name) FROM items b WHERE b.id < name.id) FROM items name ORDER BY id",
     "pg_sleep(0.01), pg_sleep(-1), 7",
     "id, x FROM items, jsonb_array_elements(doc) x WHERE id = 2 ORDER BY 2",
     "x FROM (SELECT i.*, x FROM items i, jsonb_array_elements_text(doc) x) all_rows WHERE NOT is_sold ORDER BY 1",
@@ -83,7 +89,7 @@ def both_systems():
 def answer(session, query, parameters=()):
     """The types that the server gives to the parameters, and the rows as texts. After an error, its SQLSTATE."""
     connection = session.pgconn
-    result = connection.prepare(b"", f"SELECT {query}".encode())
+    result = connection.prepare(b"", query.encode())
     if not result.error_message:
         described = connection.describe_prepared(b"")
         types = [described.param_type(at) for at in range(described.nparams)]
@@ -95,7 +101,7 @@ def answer(session, query, parameters=()):
 
 def assert_same_answers(queries):
     with both_systems() as sessions:
-        answers = {query: [answer(session, query, parameters) for session in sessions] for query, parameters in queries.items()}
+        answers = {query: [answer(session, f"SELECT {query}", parameters) for session in sessions] for query, parameters in queries.items()}
     different = [f"{query}\n  Daybook    {ours}\n  PostgreSQL {theirs}" for query, (ours, theirs) in answers.items() if ours != theirs]
     assert not different, "\n".join(different)
 
@@ -106,6 +112,39 @@ def test_parameters_get_the_types_of_postgres():
 
 def test_hashes_whole_rows_and_lateral_calls_give_the_answers_of_postgres():
     assert_same_answers(dict.fromkeys(WITHOUT_PARAMETERS, ()))
+
+
+def test_a_write_gives_its_parameters_the_types_of_their_columns():
+    exact = "0.123456789012345"
+    writes = {
+        "INSERT INTO amounts SELECT $1, $2, $3, $4 WHERE NOT EXISTS (SELECT 1 FROM amounts WHERE id = $1) RETURNING *": ("1", exact, "1.25", '{"a":1}'),
+        "INSERT INTO amounts (exact, id) SELECT $1, id + 1 FROM amounts RETURNING *": (exact,),
+        "UPDATE amounts SET exact = coalesce($1, exact), price = coalesce($2, price), doc = coalesce($3, doc) WHERE id = $4 RETURNING *": (exact + "6", "2.5", "[1]", "1"),
+    }
+    with both_systems() as sessions:
+        for session in sessions:
+            session.execute("CREATE TABLE amounts (id int PRIMARY KEY, exact numeric, price numeric(8, 2), doc jsonb)")
+        for write, parameters in writes.items():
+            ours, theirs = (answer(session, write, parameters) for session in sessions)
+            assert ours == theirs, (write, ours, theirs)
+
+
+def test_a_violation_names_its_table_and_its_constraint_or_column():
+    def names(session, values):
+        try:
+            session.execute(f"INSERT INTO shop.seats VALUES {values}")
+        except psycopg.IntegrityError as error:
+            return error.diag.schema_name, error.diag.table_name, error.diag.constraint_name, error.diag.column_name
+        raise AssertionError(f"{values} was accepted")
+
+    with both_systems() as sessions:
+        for session in sessions:
+            session.execute("CREATE SCHEMA shop")
+            session.execute("CREATE TABLE shop.seats (id int PRIMARY KEY, code text UNIQUE, price int NOT NULL CHECK (price > 0))")
+            session.execute("INSERT INTO shop.seats VALUES (1, 'a', 1)")
+        for values in ("(1, 'b', 1)", "(2, 'a', 1)", "(2, 'b', NULL)", "(2, 'b', 0)"):
+            ours, theirs = (names(session, values) for session in sessions)
+            assert ours == theirs, (ours, theirs)
 
 
 def test_explain_takes_parameters():

@@ -56,3 +56,10 @@ def test_a_write_whose_result_cannot_be_encoded_is_not_committed():
             app.expect("SELECT id FROM grids", [(1,)])
         else:
             raise AssertionError("the array has no binary format")
+
+
+def test_a_new_table_gets_many_rows_in_the_transaction_that_creates_it():
+    with Deployment() as app:
+        for name in ("first", "second"):
+            app.sql(f"CREATE TABLE {name} (body text); INSERT INTO {name} SELECT repeat('a' || n, 400000) FROM generate_series(1, 12) n")
+            assert app.sql(f"SELECT count(*) FROM {name}") == [(12,)]

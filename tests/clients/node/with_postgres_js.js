@@ -53,6 +53,16 @@ const scenarios = {
     equal([10, 10, 5], sizes, "the parts");
   },
 
+  async a_migration({ sql, name }) {
+    await sql`CREATE TABLE ${sql(name)} AS SELECT 1 AS id`;
+    const session = await sql.reserve();
+    const read = async () => [...(await session`SELECT * FROM ${sql(name)} WHERE id = ${1}`)];
+    await read();
+    await sql`ALTER TABLE ${sql(name)} ADD note text`;
+    equal([{ id: 1, note: null }], await read(), "the driver prepares the statement again");
+    session.release();
+  },
+
   async cancellation_and_errors({ sql, name }) {
     const sleeping = sql`SELECT pg_sleep(${3600}) AS ${sql(name)}`.execute();
     const code = codeOf(sleeping);

@@ -75,7 +75,7 @@ async def batches_and_copy(db, store):
     equal("COPY 100", await db.copy_records_to_table(store.name, records=[(id, None) for id in range(100, 200)]), "COPY FROM")
 
     output = io.BytesIO()
-    await db.copy_from_query(f"SELECT * FROM {store.name} WHERE id BETWEEN $1 AND $2 ORDER BY id", 99, 100, output=output, format="csv")
+    await db.copy_from_query(f"SELECT * FROM {store.name} WHERE id = ANY($1) ORDER BY id", [99, 100], output=output, format="csv")
     equal(b"99,name 99\n100,\n", output.getvalue(), "COPY TO")
 
 
@@ -94,6 +94,11 @@ async def cursors_and_transactions(db, store):
                 await db.execute(f"INSERT INTO {store.name} VALUES (1)")
 
         await refused(asyncpg.UniqueViolationError, nested())
+    async with db.transaction():
+        cursor = await db.cursor(f"SELECT id FROM {store.name}")
+        await cursor.fetch(1)
+        await refused(asyncpg.DivisionByZeroError, db.execute("SELECT 1 / 0"))
+        await refused(asyncpg.InFailedSQLTransactionError, cursor.fetch(1))
     equal(120, await db.fetchval(f"SELECT count(*) FROM {store.name}"), "after the rollback to a savepoint")
 
 
@@ -111,6 +116,19 @@ async def a_migration(db, store):
     await db.fetchrow(update)
     await db.execute(f"ALTER TABLE {store.name} ADD note text")
     equal((1, 2, None), tuple(await db.fetchrow(update)), "the driver prepares the statement again")
+
+    select = f"SELECT * FROM {store.name}"
+    await db.execute(f"ALTER TABLE {store.name} ADD phone text; UPDATE {store.name} SET note = 'a', phone = '555'")
+    await db.fetchrow(select)
+    await db.execute(f"ALTER TABLE {store.name} DROP note; ALTER TABLE {store.name} ADD note text")
+    equal({"id": 1, "n": 2, "phone": "555", "note": None}, dict(await db.fetchrow(select)), "columns of one type have changed places")
+
+
+@connected
+async def indexes_in_the_catalog(db, store):
+    await db.execute(f"CREATE TABLE {store.name} (a int, b int, PRIMARY KEY (b, a))")
+    index = await db.fetchrow(f"SELECT indkey, indoption FROM pg_index WHERE indrelid = '{store.name}'::regclass")
+    equal(([2, 1], [0, 0]), tuple(index), "the columns of the key")
 
 
 @connected

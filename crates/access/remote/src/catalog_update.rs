@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct CatalogUpdate {
     configs: DynamicConfigs,
     table_topics: TableTopics,
+    /// Includes the topics that have another name now, as one has after the commit of its staged records.
     deleted: Vec<TopicId>,
     /// Encoded as in a checkpoint.
     changed: Vec<(TopicId, Bytes)>,
@@ -22,10 +23,11 @@ pub(crate) struct CatalogUpdate {
 impl CatalogUpdate {
     pub fn between(earlier: &Catalog, later: &Catalog) -> Self {
         let is_same = |topic: &Arc<Topic>| earlier.topic_by_id(topic.id).is_some_and(|old| Arc::ptr_eq(old, topic));
+        let is_gone = |old: &&Arc<Topic>| later.topic_by_id(old.id).is_none_or(|topic| topic.name != old.name);
         Self {
             configs: later.dynamic_configs().clone(),
             table_topics: later.table_topics().clone(),
-            deleted: earlier.topics().map(|topic| topic.id).filter(|id| later.topic_by_id(*id).is_none()).collect(),
+            deleted: earlier.topics().filter(is_gone).map(|topic| topic.id).collect(),
             changed: later.topics().filter(|topic| !is_same(topic)).map(|topic| (topic.id, topic.encode())).collect(),
         }
     }

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use daybook_catalog::Catalog;
 use daybook_command::{
-    AppendBatch, ChangeDefinitions, CreateDefinition, DefinitionChange, DefinitionKind, DefinitionRefusal, DeleteTopic,
-    ProposeError, SequenceValue, TrimPartition,
+    AppendBatch, ChangeDefinitions, CreateDefinition, CreateTopic, DefinitionChange, DefinitionKind, DefinitionRefusal,
+    DeleteTopic, ProposeError, SequenceValue, TrimPartition,
 };
 use daybook_handle::{Query, ShardClient, ShardConnection, ShardHandle};
 use daybook_net::ipc::Link;
 use daybook_record::{BatchBuilder, Compression};
 use daybook_state::apply::ChangeCounters;
 use daybook_test_shard::TestShard;
-use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicName};
+use daybook_types::{Lsn, Offset, PartitionId, Term, TimestampMs, TopicId, TopicName};
 use tokio::sync::Mutex;
 
+use crate::catalog_update::CatalogUpdate;
 use crate::feed::{Recent, Update};
 use crate::shared_barriers::SharedBarriers;
 use crate::{ShardServer, connect};
@@ -126,6 +128,20 @@ async fn the_feed_answers_a_current_reader_until_its_records_are_trimmed() {
 
     shard.propose(TrimPartition { partition, to: None }).await.unwrap().unwrap();
     assert!(recent.answer(&queries()[2]).is_none());
+}
+
+#[test]
+fn the_copy_of_the_catalog_follows_a_topic_to_its_new_name() {
+    let with_topic = |name: &str| {
+        let mut catalog = Catalog::default();
+        let name = TopicName::new(name).unwrap();
+        catalog
+            .create(&CreateTopic { id: TopicId::from_bytes([7; 16]), name, partitions: 1, configs: vec![] })
+            .unwrap();
+        catalog
+    };
+    let (earlier, later) = (with_topic("staged"), with_topic("committed"));
+    assert!(CatalogUpdate::between(&earlier, &later).apply(&earlier).topics().eq(later.topics()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -318,7 +318,7 @@ where
         use PgWireFrontendMessage as Message;
         match message {
             Message::Parse(message) => self.parse(message).await,
-            Message::Bind(message) => self.bind(message),
+            Message::Bind(message) => self.bind(message).await,
             Message::Describe(message) => self.describe(message),
             Message::Execute(message) => self.execute(message).await,
             Message::Close(message) => self.close(message),

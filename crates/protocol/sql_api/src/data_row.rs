@@ -3,7 +3,8 @@
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;
-use daybook_value::{Cells, EncodeError, Zone, put_counted, put_sized, write_binary, write_text};
+use daybook_value::{Cells, EncodeError, Zone, put_counted, put_sized, type_of_field, write_binary, write_text};
+use postgres_types::Type;
 
 const DATA_ROW: u8 = b'D';
 /// The maximum number of columns in a `DataRow`.
@@ -20,6 +21,8 @@ pub enum Format {
 #[derive(Debug)]
 pub struct RowEncoder {
     columns: Vec<Cells>,
+    /// The columns of the type `int2vector`, whose cells have its text form.
+    int2_vectors: Vec<usize>,
     rows: usize,
 }
 
@@ -30,7 +33,12 @@ impl RowEncoder {
         }
         let schema = batch.schema_ref();
         let columns = schema.fields().iter().zip(batch.columns()).map(|(field, column)| Cells::of(field, column));
-        Ok(Self { columns: columns.collect::<Result<_, _>>()?, rows: batch.num_rows() })
+        let int2_vectors = (0..batch.num_columns()).filter(|at| type_of_field(schema.field(*at)) == Type::INT2_VECTOR);
+        Ok(Self {
+            columns: columns.collect::<Result<_, _>>()?,
+            int2_vectors: int2_vectors.collect(),
+            rows: batch.num_rows(),
+        })
     }
 
     pub fn rows(&self) -> usize {
@@ -54,6 +62,10 @@ impl RowEncoder {
                 }
                 put_sized(out, |out| match formats.get(at).copied().unwrap_or(Format::Text) {
                     Format::Text => write_text(out, cells, row, zone),
+                    Format::Binary if let (Cells::Text(texts), true) = (cells, self.int2_vectors.contains(&at)) => {
+                        write_int2_vector(out, texts.value(row));
+                        Ok(())
+                    }
                     Format::Binary => write_binary(out, cells, row, zone),
                 })?;
             }
@@ -63,6 +75,19 @@ impl RowEncoder {
             out.truncate(start);
         }
         written
+    }
+}
+
+/// Writes a text such as `1 2` as an array whose first position is 0.
+fn write_int2_vector(out: &mut BytesMut, text: &str) {
+    let items: Vec<i16> = text.split(' ').filter_map(|item| item.parse().ok()).collect();
+    let (dimensions, has_nulls, lower_bound) = (1, 0, 0);
+    for number in [dimensions, has_nulls, Type::INT2.oid(), items.len() as u32, lower_bound] {
+        out.put_u32(number);
+    }
+    for item in items {
+        out.put_i32(2);
+        out.put_i16(item);
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use daybook_session::{Answer, Described, RowsTag, SqlError};
+use daybook_session::{Answer, DefinitionsMark, Described, RowsTag, SqlError, check_columns};
 use daybook_text::sqlstate;
 use daybook_value::{Zone, data_type_of, type_of_field};
 use pgwire::messages::PgWireBackendMessage;
@@ -45,7 +45,7 @@ where
     async fn prepare(&mut self, text: &str, oids: &[u32]) -> Result<Prepared, Failure> {
         let mut statements = self.session.parse(text)?;
         let Some(statement) = statements.pop() else {
-            return Ok(Prepared { statement: None, parameters: Vec::new(), schema: None });
+            return Ok(Prepared::default());
         };
         if !statements.is_empty() {
             return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement").into());
@@ -58,6 +58,8 @@ where
             .iter()
             .map(|pg_type| pg_type.as_ref().and_then(|pg_type| data_type_of(pg_type, &time_zone)))
             .collect();
+        let mut checked = DefinitionsMark::default();
+        self.session.renew(&mut checked);
         self.guard.begin();
         let described = self.guard.run(self.session.describe(&statement, &wanted)).await??;
         let Described { parameters, schema } = described;
@@ -65,10 +67,27 @@ where
             let given = given.get(at).cloned().flatten();
             Parameter { pg_type: given.unwrap_or_else(|| type_of_field(&field)), data_type: field.data_type().clone() }
         });
-        Ok(Prepared { statement: Some(statement), parameters: parameters.collect(), schema })
+        Ok(Prepared { statement: Some(statement), parameters: parameters.collect(), schema, checked: checked.into() })
     }
 
-    pub(crate) fn bind(&mut self, message: Bind) -> Result<(), Failure> {
+    /// Fails if a migration has changed the columns of the result. `Execute` checks that too, but postgres.js prepares the
+    /// statement again only after an error of `Bind`. Other errors are left to `Execute`.
+    async fn check_result(&mut self, prepared: &Prepared) -> Result<(), Failure> {
+        let (Some(statement), Some(known)) = (&prepared.statement, &prepared.schema) else { return Ok(()) };
+        if !self.session.renew(&mut prepared.checked.lock()) {
+            return Ok(());
+        }
+
+        let given = Vec::from_iter(prepared.parameters.iter().map(|parameter| Some(parameter.data_type.clone())));
+        self.guard.begin();
+        let described = self.guard.run(Box::pin(self.session.describe(statement, &given))).await?;
+        let Ok(Described { schema: Some(schema), .. }) = described else { return Ok(()) };
+        // An outdated statement must fail at each further `Bind` too.
+        let checked = check_columns(Some(known), &schema);
+        Ok(checked.inspect_err(|_| *prepared.checked.lock() = DefinitionsMark::default())?)
+    }
+
+    pub(crate) async fn bind(&mut self, message: Bind) -> Result<(), Failure> {
         let statement_name = message.statement_name.as_deref().unwrap_or_default();
         let portal_name = message.portal_name.clone().unwrap_or_default();
         self.portals.check_free(&portal_name)?;
@@ -81,6 +100,7 @@ where
             );
             return Err(SqlError::new(sqlstate::PROTOCOL_VIOLATION, text).into());
         }
+        self.check_result(&prepared).await?;
         let parameter_formats = formats(&message.parameter_format_codes, needs, "parameter")?;
         let columns = prepared.schema.as_ref().map_or(0, |schema| schema.fields().len());
         let formats = match prepared.schema {
@@ -163,6 +183,9 @@ where
     async fn start(&mut self, name: &str) -> Result<Option<Answer>, Failure> {
         let portal = self.portals.get(name)?;
         let Some(statement) = &portal.prepared.statement else { return Ok(Some(Answer::Empty)) };
+        if !matches!(portal.state, PortalState::Ready) {
+            self.session.check_not_aborted()?;
+        }
         match portal.state {
             PortalState::Running(_) | PortalState::Exhausted(_) => return Ok(None),
             PortalState::Done => {

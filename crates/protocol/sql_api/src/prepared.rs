@@ -8,22 +8,25 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
-use daybook_session::{SqlError, Statement};
+use daybook_session::{DefinitionsMark, SqlError, Statement};
 use daybook_text::sqlstate;
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 use postgres_types::Type;
 
 use crate::data_row::Format;
 use crate::portal::Rows;
 
 /// A statement, parsed and described.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Prepared {
     /// `None` if the text contains only whitespace and comments.
     pub statement: Option<Statement>,
     pub parameters: Vec<Parameter>,
     /// `None`: it returns no rows.
     pub schema: Option<SchemaRef>,
+    /// The definitions for which `schema` is known to be right.
+    pub checked: Mutex<DefinitionsMark>,
 }
 
 /// A parameter's type on the wire and in the engine.

@@ -115,7 +115,7 @@ pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_lis
 pub use physical::join_order::{JoinChooser, JoinStep, order_joins, rows_into_joins};
 pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
 pub use query_memory::QueryMemory;
-pub use rewrite::{cast_parameters, column_names, output_name, print_catalog_vectors, without_marks};
+pub use rewrite::{cast_parameters, column_names, output_name, parameter_number, print_catalog_vectors, without_marks};
 pub use row_filter::{RowFilter, over_input, with_lookup};
 pub use row_locks::{KeyedQuery, LOCKED_PREFIX, LockableTable, LockedTable, RowLocks, misplaced_lock, take_row_locks};
 pub use scope::{SchemaSearch, apply_scope, function_names, relation_names, scope_in_path, with_public_schema};

@@ -50,8 +50,8 @@ pub(crate) use arrays::arrays_as_calls;
 pub use catalog_vectors::print_catalog_vectors;
 pub(crate) use invalid::reads;
 pub(crate) use labels::add_labels;
-pub use parameters::cast_parameters;
 pub(crate) use parameters::{cast_numeric_arrays, enclose_typed_elements};
+pub use parameters::{cast_parameters, number as parameter_number};
 pub(crate) use random_values::{check_copied, repeated_random_value};
 pub(crate) use result_names::folded;
 pub use result_names::{column_names, output_name, without_marks};
@@ -72,6 +72,7 @@ pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destinat
         subqueries::quantified_row(expr);
         subqueries::compared_row(expr);
         casts::bits_as_integer(expr);
+        casts::catalog_array_type(expr);
     });
     catalog_vectors::shift_positions(query);
     let is_maintained = matches!(destination, Destination::MaterializedView);

@@ -41,7 +41,7 @@ pub use daybook_sql_catalog::has_keyed_table;
 pub use daybook_statement::{CopyFormat, Statement};
 pub use daybook_table::write::RowError;
 pub use daybook_value::{CopyLines, CsvQuoting};
-pub use execute::answer::{Answer, Described, RowsTag};
+pub use execute::answer::{Answer, DefinitionsMark, Described, RowsTag, check_columns};
 pub use execute::copy_in::CopyIn;
 pub use execute::subscription::LiveQuery;
 pub use execute::subscription::event::LiveEvent;

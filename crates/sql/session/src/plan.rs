@@ -201,7 +201,7 @@ pub(crate) fn plan(
     fill(&mut parsed);
     replace_table_oids(&mut parsed);
     complete_name_casts(&mut parsed);
-    print_catalog_vectors(&mut parsed);
+    let int2_vectors = print_catalog_vectors(&mut parsed);
 
     let mut known = known(&context, &query.query, &given);
     let frame_parameters = frame_offsets::replace_by_zero(&mut parsed);
@@ -247,7 +247,7 @@ pub(crate) fn plan(
         Ok(optimized) => {
             let planned = context.collated_columns(&plan)?;
             let schema = output::schema(&result_columns(&planned, optimized.schema().as_arrow()));
-            (optimized, schema)
+            (optimized, output::with_type(schema, &int2_vectors, "int2vector"))
         }
         Err(error) => {
             let plan = without_rows(error)?;

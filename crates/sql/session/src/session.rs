@@ -40,7 +40,7 @@ use crate::context::backend::Backend;
 use crate::context::notices::Notices;
 use crate::context::running_statement::RunningStatement;
 use crate::context::transaction_state::TransactionState;
-use crate::execute::answer::{Answer, Described};
+use crate::execute::answer::{Answer, DefinitionsMark, Described};
 use crate::execute::copy_in::CopyIn;
 use crate::execute::cursor::Cursor;
 use crate::execute::prepared_statements::PreparedStatements;
@@ -109,15 +109,26 @@ impl Session {
         running.check().and(described).map_err(|error| error.moved_by(statement.offset))
     }
 
+    /// Sets `mark` to the current definitions, and returns whether it had others.
+    pub fn renew(&self, mark: &mut DefinitionsMark) -> bool {
+        let current = Arc::downgrade(&self.state.definitions());
+        !std::mem::replace(&mut mark.0, current).ptr_eq(&mark.0)
+    }
+
+    /// Fails if an error has aborted the open transaction.
+    pub fn check_not_aborted(&self) -> Result<(), SqlError> {
+        if self.state.transaction.state != TransactionState::Failed {
+            return Ok(());
+        }
+        let message = "current transaction is aborted, commands ignored until end of transaction block";
+        Err(SqlError::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message).with_hint("end the transaction with ROLLBACK"))
+    }
+
     /// Runs a statement. An error inside a transaction marks the transaction as failed.
     pub async fn execute(&mut self, statement: &Statement, parameters: Vec<ScalarValue>) -> Result<Answer, SqlError> {
         let ends = matches!(&*statement.kind, Kind::Transaction(end) if end.ends()) || statement.is_empty();
-        if self.state.transaction.state == TransactionState::Failed && !ends {
-            return Err(SqlError::new(
-                sqlstate::IN_FAILED_SQL_TRANSACTION,
-                "current transaction is aborted, commands ignored until end of transaction block",
-            )
-            .with_hint("end the transaction with ROLLBACK"));
+        if !ends {
+            self.check_not_aborted()?;
         }
 
         // These fields belong to one statement, but one that has failed can have left them set.

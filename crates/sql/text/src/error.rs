@@ -20,6 +20,22 @@ pub struct SqlError {
     pub position: Option<usize>,
     /// Clients do not receive it.
     pub cause: Option<ErrorCause>,
+    pub violated: Option<Box<Violated>>,
+}
+
+/// The rule that a row has violated. Applications choose their reaction by these names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Violated {
+    /// The stored name.
+    pub table: String,
+    pub rule: Rule,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rule {
+    Constraint(String),
+    /// The name of the column.
+    NotNull(String),
 }
 
 /// A cause that callers must recognize, and that shares its SQLSTATE with other causes.
@@ -48,7 +64,15 @@ impl std::error::Error for SqlError {}
 
 impl SqlError {
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> Self {
-        Self { sqlstate, message: message.into(), detail: None, hint: None, position: None, cause: None }
+        Self {
+            sqlstate,
+            message: message.into(),
+            detail: None,
+            hint: None,
+            position: None,
+            cause: None,
+            violated: None,
+        }
     }
 
     pub fn syntax(message: impl Into<String>) -> Self {
@@ -65,6 +89,14 @@ impl SqlError {
 
     pub fn unknown_relation(name: &str) -> Self {
         Self::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
+    }
+
+    /// `key` has the columns and their values, as in `(id)=(7)`.
+    pub fn duplicate_key(table: &str, constraint: &str, key: &str) -> Self {
+        let message = format!("duplicate key value violates unique constraint \"{constraint}\"");
+        Self::new(sqlstate::UNIQUE_VIOLATION, message)
+            .with_detail(format!("Key {key} already exists."))
+            .violating(table, Rule::Constraint(constraint.to_owned()))
     }
 
     /// The error of a query that has exceeded `statement_timeout`.
@@ -86,6 +118,12 @@ impl SqlError {
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
+        self
+    }
+
+    #[must_use]
+    pub fn violating(mut self, table: &str, rule: Rule) -> Self {
+        self.violated = Some(Box::new(Violated { table: table.to_owned(), rule }));
         self
     }
 

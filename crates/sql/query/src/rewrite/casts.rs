@@ -229,6 +229,19 @@ pub(super) fn type_of(expr: &Expr) -> Option<DataType> {
     }
 }
 
+/// In the catalog, the type `int4[]` is called `_int4`. Drivers write the names that they have read there.
+pub(super) fn catalog_array_type(expr: &mut Expr) {
+    let Expr::Cast { data_type, .. } = expr else { return };
+    let DataType::Custom(name, _) = data_type else { return };
+    let name = super::result_names::last(name).unwrap_or_default();
+    let Some(element) = name.strip_prefix('_').filter(|element| element.chars().all(char::is_alphanumeric)) else {
+        return;
+    };
+    if let Ok(Expr::Cast { data_type: array, .. }) = crate::parse_expression(&format!("NULL::{element}[]")) {
+        *data_type = array;
+    }
+}
+
 /// The input function for a type that Arrow does not have.
 fn input(data_type: &DataType) -> Option<&'static str> {
     match data_type {

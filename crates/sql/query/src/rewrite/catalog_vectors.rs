@@ -20,18 +20,20 @@ use crate::walk::ast::{EachRelation, Pass, walk};
 /// The columns of `pg_index` that have the type `int2vector` or `oidvector`.
 const VECTORS: [&str; 4] = ["indkey", "indcollation", "indclass", "indoption"];
 
-/// Gives the vectors in the result of `query` their text form, which is `1 2` instead of `{1,2}`.
-pub fn print_catalog_vectors(query: &mut Query) {
-    let SetExpr::Select(select) = &*query.body else { return };
+/// Gives the vectors in the result of `query` their text form, which is `1 2` instead of `{1,2}`. Returns the names of the
+/// result columns that have the type `int2vector`.
+pub fn print_catalog_vectors(query: &mut Query) -> Vec<String> {
+    let mut int2_vectors = Vec::new();
+    let SetExpr::Select(select) = &*query.body else { return int2_vectors };
     let is_listed = |item: &SelectItem| match item {
         SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. } => is_vector_column(value),
         _ => false,
     };
     if !select.projection.iter().any(is_listed) || !reads(query, "pg_index") {
-        return;
+        return int2_vectors;
     }
 
-    let SetExpr::Select(select) = &mut *query.body else { return };
+    let SetExpr::Select(select) = &mut *query.body else { return int2_vectors };
     for item in &mut select.projection {
         let (value, alias) = match &*item {
             SelectItem::UnnamedExpr(value) => (value, column_name(value).map(Ident::new)),
@@ -40,9 +42,13 @@ pub fn print_catalog_vectors(query: &mut Query) {
         };
         // A subquery can give the unnested elements the name of their vector, so the column must come from the catalog itself.
         if let Some(alias) = alias.filter(|_| is_vector_column(value) && is_of_table(value, &select.from)) {
+            if matches!(column_name(value).as_deref(), Some("indkey" | "indoption")) {
+                int2_vectors.push(folded(&alias));
+            }
             *item = SelectItem::ExprWithAlias { expr: printed(value), alias };
         }
     }
+    int2_vectors
 }
 
 pub(super) fn shift_positions(query: &mut Query) {

@@ -101,7 +101,7 @@ impl Pass for CastNumericArrays<'_> {
 }
 
 /// The number of the parameter that `expr` is.
-fn number(expr: &Expr) -> Option<usize> {
+pub fn number(expr: &Expr) -> Option<usize> {
     let Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) = expr else { return None };
     name.strip_prefix('$')?.parse().ok()
 }

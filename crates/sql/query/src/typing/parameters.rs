@@ -35,6 +35,17 @@ pub(super) fn infer(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
             ("array_has", [array, value]) if is_open(array) => {
                 give(array, &Field::new_list("", like(&value.to_field(schema)?.1), true));
             }
+            (
+                "array_append" | "array_has" | "array_position" | "array_positions" | "array_remove_all",
+                [array, value, ..],
+            )
+            | ("array_prepend", [value, array])
+                if is_open(value) =>
+            {
+                if let DataType::List(item) = type_of(array, schema) {
+                    give(value, &like(&item));
+                }
+            }
             _ => {}
         },
         _ => {}

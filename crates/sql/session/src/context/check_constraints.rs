@@ -20,7 +20,7 @@ use daybook_query::{
     transform_plan,
 };
 use daybook_table::{Check, TableDefinition};
-use daybook_text::sqlstate;
+use daybook_text::{Rule, sqlstate};
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 
@@ -114,6 +114,7 @@ impl Checks {
     pub fn violated(&self, constraint: &str) -> SqlError {
         let message = format!("new row for relation \"{}\" violates check constraint \"{constraint}\"", self.table);
         SqlError::new(sqlstate::CHECK_VIOLATION, message)
+            .violating(&self.table, Rule::Constraint(constraint.to_owned()))
     }
 }
 

@@ -12,7 +12,7 @@ use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Schema, Schema
 use datafusion::common::DataFusionError;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use daybook_query::output_name;
+use daybook_query::{PG_TYPE_KEY, output_name};
 use futures::StreamExt;
 
 use crate::context::statement_timeout;
@@ -27,6 +27,18 @@ pub(crate) fn schema(planned: &Schema) -> SchemaRef {
         Field::new(output_name(field.name()), data_type, field.is_nullable()).with_metadata(field.metadata().clone())
     };
     Arc::new(Schema::new(planned.fields().iter().map(field).collect::<Vec<_>>()))
+}
+
+/// Tells clients that the columns with these `names` have the PostgreSQL type `pg_type`.
+pub(crate) fn with_type(schema: SchemaRef, names: &[String], pg_type: &str) -> SchemaRef {
+    if names.is_empty() {
+        return schema;
+    }
+    let typed = |field: &Arc<Field>| {
+        let own = Field::clone(field);
+        if names.contains(field.name()) { own.with_metadata([(PG_TYPE_KEY, pg_type)]) } else { own }
+    };
+    Arc::new(Schema::new(Vec::from_iter(schema.fields().iter().map(typed))))
 }
 
 /// Maps an Arrow-only type to one with a PostgreSQL equivalent.

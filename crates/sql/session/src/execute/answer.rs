@@ -2,11 +2,12 @@
 //! completion tag such as `CREATE VIEW`. The protocol crates encode an [`Answer`] for their clients.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::SendableRecordBatchStream;
 use daybook_query::SqlError;
+use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::CopyFormat;
 use daybook_text::ErrorCause;
 use daybook_value::type_of_field;
@@ -52,17 +53,32 @@ pub struct Described {
     pub schema: Option<SchemaRef>,
 }
 
+/// Identifies the definitions with which a statement was last described. It does not keep them in memory.
+#[derive(Debug, Default)]
+pub struct DefinitionsMark(pub(crate) Weak<SqlCatalog>);
+
 impl Answer {
-    /// Fails if it has rows of other types than the client was told when it prepared the statement.
+    /// Applies [`check_columns`] to its rows.
     pub fn check_types(&self, described: Option<&SchemaRef>) -> Result<(), SqlError> {
         let (Self::Rows { schema, .. } | Self::Changes { schema, .. }) = self else { return Ok(()) };
-        let types = |schema: &SchemaRef| Vec::from_iter(schema.fields().iter().map(|field| type_of_field(field)));
-        if described.is_some_and(|described| Arc::ptr_eq(described, schema) || types(described) == types(schema)) {
-            return Ok(());
-        }
-        let error = SqlError::unsupported("cached plan must not change result type");
-        Err(SqlError { cause: Some(ErrorCause::ChangedResultType), ..error }.with_hint("Prepare the statement again."))
+        check_columns(described, schema)
     }
+}
+
+/// Fails if the columns of `schema` have other names or types than the client was told when it prepared the statement. The
+/// client would take the values of one column for those of another.
+pub fn check_columns(described: Option<&SchemaRef>, schema: &SchemaRef) -> Result<(), SqlError> {
+    let is_same =
+        |(old, new): (&FieldRef, &FieldRef)| old.name() == new.name() && type_of_field(old) == type_of_field(new);
+    let has_same_columns = |described: &SchemaRef| {
+        let (old, new) = (described.fields(), schema.fields());
+        Arc::ptr_eq(described, schema) || old.len() == new.len() && old.iter().zip(new).all(is_same)
+    };
+    if described.is_some_and(has_same_columns) {
+        return Ok(());
+    }
+    let error = SqlError::unsupported("cached plan must not change result type");
+    Err(SqlError { cause: Some(ErrorCause::ChangedResultType), ..error }.with_hint("Prepare the statement again."))
 }
 
 impl RowsTag {

@@ -28,7 +28,7 @@ use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use daybook_handle::ShardClient;
 use daybook_record::{Record, RecordHeader};
-use daybook_text::{SqlError, sqlstate};
+use daybook_text::{Rule, SqlError, sqlstate};
 use daybook_types::calendar::DAY_MICROS;
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use daybook_value::{Cells, EncodeError, Numeric, Zone, write_json, write_json_string, write_text};
@@ -185,7 +185,8 @@ impl WritableTable {
                 let table = &self.definition.name;
                 let message =
                     format!("null value in column \"{column}\" of relation \"{table}\" violates not-null constraint");
-                return Err(RowError::new(row, SqlError::new(sqlstate::NOT_NULL_VIOLATION, message)));
+                let error = SqlError::new(sqlstate::NOT_NULL_VIOLATION, message);
+                return Err(RowError::new(row, error.violating(table, Rule::NotNull(column.clone()))));
             }
         }
         Ok(RecordBatch::try_new(Arc::clone(self.relation.schema()), arrays).map_err(internal)?)
@@ -356,9 +357,8 @@ impl WritableTable {
         let names: Vec<_> = self.key.iter().map(name).collect();
         let values: Vec<_> = self.key.iter().filter_map(|at| self.text(rows, *at, row)).collect();
 
-        let message = format!("duplicate key value violates unique constraint \"{}\"", self.constraint_name());
-        let detail = format!("Key ({})=({}) already exists.", names.join(", "), values.join(", "));
-        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+        let key = format!("({})=({})", names.join(", "), values.join(", "));
+        RowError::new(row, SqlError::duplicate_key(&self.definition.name, &self.constraint_name(), &key))
     }
 
     /// The detail of an error about a row.

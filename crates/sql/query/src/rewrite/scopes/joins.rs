@@ -15,7 +15,8 @@ use std::collections::HashSet;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Join,
     JoinConstraint, JoinOperator, ObjectName, OrderByExpr, Select, SelectItem,
-    SelectItemQualifiedWildcardKind as Wildcard, TableAlias, TableFactor, TableVersion, TableWithJoins,
+    SelectItemQualifiedWildcardKind as Wildcard, TableAlias, TableAliasColumnDef, TableFactor, TableVersion,
+    TableWithJoins,
 };
 use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK};
 use daybook_text::sqlstate;
@@ -135,16 +136,25 @@ impl Resolver<'_> {
             return Ok(Scope { is_partial: true, ..Scope::default() });
         };
         let mut name = qualifier.last().map(folded).unwrap_or_default();
+        let source = source.map(|source| source.or_all(columns.as_deref()));
+        if let Some(alias) = alias {
+            columns = renamed(columns, alias);
+        }
         // If an enclosing query has a relation of this name, the planner could confuse the two. So the name is *marked*
-        // with an invisible suffix, which `output_name` removes.
-        if self.scopes.iter().any(|scope| scope.relation(&name).is_some()) {
+        // with an invisible suffix, which `output_name` removes. In a retry, so is a column with the name of such a relation.
+        let is_taken = |name: &str| self.scopes.iter().any(|scope| scope.relation(name).is_some());
+        let hides = self.is_retry && columns.iter().flatten().any(|column| is_taken(column));
+        if hides || is_taken(&name) {
             name = marked(&name, self.scopes.len());
             qualifier = vec![quoted(&name)];
             alias.get_or_insert_with(|| table_alias(&name)).name = quoted(&name);
         }
-        let source = source.map(|source| source.or_all(columns.as_deref()));
-        if let Some(alias) = alias {
-            columns = renamed(columns, alias);
+        if let (true, Some(columns), Some(alias)) = (hides, &mut columns, alias) {
+            for (at, column) in columns.iter_mut().enumerate().filter(|(_, column)| is_taken(column)) {
+                *column = marked(column, at);
+            }
+            alias.columns =
+                columns.iter().map(|name| TableAliasColumnDef { name: quoted(name), data_type: None }).collect();
         }
         let relation = Relation { name, qualifier, table, columns, source };
         let columns = relation.columns.iter().flatten().map(|name| InputColumn {

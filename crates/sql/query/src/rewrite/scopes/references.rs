@@ -97,6 +97,12 @@ impl Resolver<'_> {
             }
             _ => {}
         }
+        // The planner would read a field of an inner column with the name of the relation. A retry marks that column.
+        let mut inner = self.scopes.iter().rev().take_while(|scope| scope.relation(&names[0]).is_none());
+        let is_hidden = inner.any(|scope| scope.has(&names[0]));
+        if is_hidden && at == 0 && !relation.is_renamed() && !self.is_retry {
+            return Err(ambiguous(&names[0]).with_hint("give the outer table an alias"));
+        }
         if relation.is_renamed() {
             parts.splice(..=at, [quoted(&relation.name)]);
         }

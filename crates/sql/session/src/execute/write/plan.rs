@@ -16,7 +16,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, TableWithJoins};
 use daybook_auth::Privilege;
-use daybook_query::{SqlError, WRITTEN_SCHEMA, apply_scope, build, parse_expression};
+use daybook_query::{SqlError, WRITTEN_SCHEMA, apply_scope, build, parameter_number, parse_expression};
 use daybook_statement::write::{
     ConflictAction, Form, InsertSource, MergeInput, Modification, OnConflict, Overriding, Value, Write, WriteAction,
 };
@@ -138,6 +138,7 @@ impl WritePlan {
                 let source = match source {
                     InsertSource::Values(rows) => planner.values(rows, columns.as_deref())?,
                     InsertSource::Query(source) => {
+                        planner.assign_selected_parameters(&source.query, columns.as_deref());
                         let query = build::after_with(write.with.as_ref(), ast::Query::clone(&source.query));
                         Source::Query(Query::new(QueryStatement {
                             as_of: source.as_of.clone(),
@@ -247,6 +248,17 @@ impl Planner<'_> {
 
         let query = |list: &[SelectItem]| self.select(list.to_vec(), Vec::new(), None);
         Ok(Source::Values(rows, computed.chunks(EXPRESSIONS_PER_QUERY).map(query).collect()))
+    }
+
+    /// In `INSERT … SELECT $1`, the parameter has the type of its column.
+    fn assign_selected_parameters(&mut self, source: &ast::Query, named: Option<&[usize]>) {
+        let ast::SetExpr::Select(select) = &*source.body else { return };
+        let columns = named.map_or_else(|| (0..self.table.definition.columns.len()).collect(), <[usize]>::to_vec);
+        for (item, column) in select.projection.iter().zip(columns) {
+            // The positions after a wildcard are unknown.
+            let (SelectItem::UnnamedExpr(value) | SelectItem::ExprWithAlias { expr: value, .. }) = item else { return };
+            self.assigned.extend(parameter_number(value).and_then(|number| Some((number.checked_sub(1)?, column))));
+        }
     }
 
     /// For `DO UPDATE`, plans an update of the join of `existing` with `proposed`, on the values that conflict.

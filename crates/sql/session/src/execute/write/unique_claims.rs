@@ -18,6 +18,7 @@ use daybook_view::IndexKey;
 pub(crate) struct UniqueIndex {
     /// The name of the index, without a schema.
     pub name: String,
+    table: String,
     pub definition: IndexDefinition,
     pub key: Arc<IndexKey>,
 }
@@ -42,7 +43,7 @@ impl UniqueIndex {
     pub fn all_of(item: &CatalogItem, table: &WritableTable) -> Result<Vec<Self>, SqlError> {
         let planned = |(name, definition): (&str, IndexDefinition)| {
             let key = Arc::new(IndexKey::of_table(&table.definition, &definition)?);
-            Ok(Self { name: name.to_owned(), definition, key })
+            Ok(Self { name: name.to_owned(), table: table.definition.name.clone(), definition, key })
         };
         unique_indexes(item).map(planned).collect()
     }
@@ -56,9 +57,7 @@ impl UniqueIndex {
     }
 
     pub fn violated(&self, rows: &RecordBatch, row: usize) -> RowError {
-        let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
-        let detail = format!("Key {} already exists.", self.key.describe(rows, row));
-        RowError::new(row, SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with_detail(detail))
+        RowError::new(row, SqlError::duplicate_key(&self.table, &self.name, &self.key.describe(rows, row)))
     }
 }
 

@@ -120,7 +120,8 @@ pub(super) fn pg_type_table() -> SystemTable {
         list("typacl"),
     ];
     SystemTable::new(fields, || {
-        let plain = TYPES.iter().map(|known| row(known.0, known.1, known.2, known.3, 0, known.4));
+        let element = |name: &str| if name == "int2vector" { type_oid("int2").unwrap_or(0) } else { 0 };
+        let plain = TYPES.iter().map(|known| row(known.0, known.1, known.2, known.3, element(known.1), known.4));
         let arrays = TYPES
             .iter()
             .filter(|known| known.4 != 0)
@@ -132,7 +133,7 @@ pub(super) fn pg_type_table() -> SystemTable {
 fn row(oid: i32, name: &str, length: i16, category: &str, element: i32, array: i32) -> Row {
     let flag = |value| ScalarValue::Boolean(Some(value));
     let none = || ScalarValue::Utf8(None);
-    let is_array = element != 0;
+    let is_array = name.starts_with('_');
     // ADBC identifies a type by the name of its receive function.
     let has_separator =
         matches!(category, "D" | "T" | "P") || matches!(name, "json" | "jsonb" | "numeric" | "uuid" | "pg_node_tree");
