@@ -2,7 +2,7 @@
 //! the message, and any detail, hint and position.
 
 use daybook_session::SqlError;
-use daybook_text::{ErrorCause, PUBLIC, Rule, Violated};
+use daybook_text::{ErrorCause, PUBLIC, Rule};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 
@@ -30,17 +30,18 @@ fn fields(severity: &str, error: &SqlError) -> Vec<(u8, String)> {
     fields.extend(error.detail.clone().map(|detail| (b'D', detail)));
     fields.extend(error.hint.clone().map(|hint| (b'H', hint)));
     fields.extend(error.position.map(|position| (b'P', position.to_string())));
-    if let Some(Violated { table, rule }) = error.violated.as_deref() {
-        let (schema, table) = table.split_once('.').unwrap_or((PUBLIC, table));
-        fields.extend([(b's', schema.to_owned()), (b't', table.to_owned())]);
-        fields.push(match rule {
-            Rule::Constraint(name) => (b'n', name.clone()),
-            Rule::NotNull(column) => (b'c', column.clone()),
-        });
-    }
-    // By this name of a routine of PostgreSQL, asyncpg and JDBC know that they can prepare the statement again.
-    if error.cause == Some(ErrorCause::ChangedResultType) {
-        fields.push((b'R', "RevalidateCachedQuery".to_owned()));
+    match error.cause.as_deref() {
+        Some(ErrorCause::Violation { table, rule }) => {
+            let (schema, table) = table.split_once('.').unwrap_or((PUBLIC, table));
+            fields.extend([(b's', schema.to_owned()), (b't', table.to_owned())]);
+            fields.push(match rule {
+                Rule::Constraint(name) => (b'n', name.clone()),
+                Rule::NotNull(column) => (b'c', column.clone()),
+            });
+        }
+        // By this name of a routine of PostgreSQL, drivers know that they can prepare the statement again.
+        Some(ErrorCause::ChangedResultType) => fields.push((b'R', "RevalidateCachedQuery".to_owned())),
+        Some(ErrorCause::UnfitRow) | None => {}
     }
     // A zero byte would end the field early, and the rest would be read as another field.
     for (_, text) in &mut fields {

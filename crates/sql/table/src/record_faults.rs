@@ -159,5 +159,5 @@ impl Decoded {
 }
 
 fn fault_error(message: &str) -> SqlError {
-    SqlError { cause: Some(ErrorCause::UnfitRow), ..SqlError::new(sqlstate::SYSTEM_ERROR, message) }
+    SqlError::new(sqlstate::SYSTEM_ERROR, message).with_cause(ErrorCause::UnfitRow)
 }

@@ -104,7 +104,7 @@ impl UnfitColumn {
 /// The error for a statement that reads an unfit value. `reason` is that of an [`UnfitColumn`].
 pub fn unfit_error(reason: &str) -> SqlError {
     let error = SqlError::new(sqlstate::SYSTEM_ERROR, reason).with_hint(unfit_remedy(reason));
-    SqlError { cause: Some(ErrorCause::UnfitRow), ..error }
+    error.with_cause(ErrorCause::UnfitRow)
 }
 
 /// What a user can do about the `reason` of an [`UnfitColumn`].

@@ -18,19 +18,11 @@ pub struct SqlError {
     pub hint: Option<String>,
     /// The character position of the error in the text, starting at 1.
     pub position: Option<usize>,
-    /// Clients do not receive it.
-    pub cause: Option<ErrorCause>,
-    pub violated: Option<Box<Violated>>,
+    /// Boxed, because many functions return this type.
+    pub cause: Option<Box<ErrorCause>>,
 }
 
-/// The rule that a row has violated. Applications choose their reaction by these names.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Violated {
-    /// The stored name.
-    pub table: String,
-    pub rule: Rule,
-}
-
+/// What a row has violated. Applications choose their reaction by these names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
     Constraint(String),
@@ -39,12 +31,14 @@ pub enum Rule {
 }
 
 /// A cause that callers must recognize, and that shares its SQLSTATE with other causes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorCause {
     /// The statement reads a row that does not fit its table.
     UnfitRow,
     /// The columns of a result differ from those that the client was told when it prepared the statement.
     ChangedResultType,
+    /// A row has violated a rule of the table with this stored name.
+    Violation { table: String, rule: Rule },
 }
 
 impl fmt::Display for SqlError {
@@ -64,15 +58,7 @@ impl std::error::Error for SqlError {}
 
 impl SqlError {
     pub fn new(sqlstate: &'static str, message: impl Into<String>) -> Self {
-        Self {
-            sqlstate,
-            message: message.into(),
-            detail: None,
-            hint: None,
-            position: None,
-            cause: None,
-            violated: None,
-        }
+        Self { sqlstate, message: message.into(), detail: None, hint: None, position: None, cause: None }
     }
 
     pub fn syntax(message: impl Into<String>) -> Self {
@@ -122,9 +108,14 @@ impl SqlError {
     }
 
     #[must_use]
-    pub fn violating(mut self, table: &str, rule: Rule) -> Self {
-        self.violated = Some(Box::new(Violated { table: table.to_owned(), rule }));
+    pub fn with_cause(mut self, cause: ErrorCause) -> Self {
+        self.cause = Some(Box::new(cause));
         self
+    }
+
+    #[must_use]
+    pub fn violating(self, table: &str, rule: Rule) -> Self {
+        self.with_cause(ErrorCause::Violation { table: table.to_owned(), rule })
     }
 
     /// Sets the position, in characters counted from 1, unless the error already has one.

@@ -30,7 +30,7 @@ pub use bound_columns::{
 };
 pub use canonical::canonical;
 pub use cursor::TokenCursor;
-pub use error::{ErrorCause, Rule, SqlError, Violated};
+pub use error::{ErrorCause, Rule, SqlError};
 pub use identifier::{
     PUBLIC, QualifiedName, SYSTEM_SCHEMAS, TEMPORARY, TEMPORARY_PREFIX, is_temporary, quote_identifier, quoted,
     stored_name, written_name,

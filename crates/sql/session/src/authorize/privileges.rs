@@ -233,7 +233,7 @@ impl Privileges {
     pub fn redact(&self, error: SqlError, inputs: &[Readable]) -> SqlError {
         let is_about_resources = error.sqlstate.starts_with("53") || error.sqlstate.starts_with("57");
         // This error of a table quotes no value.
-        if error.cause == Some(daybook_text::ErrorCause::UnfitRow) && self.first_denied(inputs).is_none() {
+        if error.cause.as_deref() == Some(&daybook_text::ErrorCause::UnfitRow) && self.first_denied(inputs).is_none() {
             error
         } else if error.sqlstate == STALLED && !self.identity.is_administrator() {
             SqlError::new(

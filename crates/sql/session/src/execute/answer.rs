@@ -78,7 +78,7 @@ pub fn check_columns(described: Option<&SchemaRef>, schema: &SchemaRef) -> Resul
         return Ok(());
     }
     let error = SqlError::unsupported("cached plan must not change result type");
-    Err(SqlError { cause: Some(ErrorCause::ChangedResultType), ..error }.with_hint("Prepare the statement again."))
+    Err(error.with_cause(ErrorCause::ChangedResultType).with_hint("Prepare the statement again."))
 }
 
 impl RowsTag {

@@ -62,7 +62,7 @@ pub(super) async fn set_type(
     if let Some(expected) = expected {
         // A cast rounds 1.25 to an integer, but the record of that value cannot be read as one.
         let found = match checksum(session, new, at, None, &hasher).await {
-            Err(error) if error.cause == Some(ErrorCause::UnfitRow) => None,
+            Err(error) if error.cause.as_deref() == Some(&ErrorCause::UnfitRow) => None,
             result => Some(result?),
         };
         if found != Some(expected) {
