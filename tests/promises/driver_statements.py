@@ -26,6 +26,7 @@ WITH_PARAMETERS = {
     "tags[$1], tags[$2:$3], array_length(tags, $4), (ARRAY[5, 6])[$5] FROM items ORDER BY id": ("2", "1", "1", "1", "2"),
     "doc[$1], doc -> $2, doc ->> $3 FROM items ORDER BY id": ("k", "k", "k"),
     "n FROM generate_series(1, $1) n": ("3",),
+    "n FROM generate_series(11, 10 + $1) n": ("3",),
     "generate_series($1, 5, $2)": ("1", "2"),
     "d FROM generate_series('2027-01-01'::timestamp, $1, $2) d": ("2027-01-03", "1 day"),
     "lag(id, $1) OVER w, lead(id, $2, 0) OVER w, nth_value(id, $3) OVER w, ntile($4) OVER w FROM items WINDOW w AS (ORDER BY id) ORDER BY id": ("2", "1", "2", "2"),
@@ -41,8 +42,8 @@ WITH_PARAMETERS = {
         ("2027-03-04", "2027-03-04 05:06+00", "{}", "{z}", "0.75"),
     "id FROM items WHERE price = ANY($1) OR md5(name)::uuid = ANY($2) ORDER BY id": ("{5.001,4.25}", "{D41D8CD9-8F00-B204-E980-0998ECF8427E}"),
     "a.id FROM items a JOIN items b ON b.id = ANY($1) AND a.id = b.id + 1 ORDER BY 1": ("{1,2}",),
-    "array_append(ARRAY[id], $1), $2 = ANY(ARRAY[md5(name)::uuid]), array_position(ARRAY[price], $3), array_remove(ARRAY[day], $4) FROM items ORDER BY id":
-        ("7", "D41D8CD9-8F00-B204-E980-0998ECF8427E", "5.0", "2027-01-02"),
+    "array_append(ARRAY[id], $1), $2 = ANY(ARRAY[md5(name)::uuid]), array_position(ARRAY[weight], $3), array_remove(ARRAY[day], $4) FROM items ORDER BY id":
+        ("7", "D41D8CD9-8F00-B204-E980-0998ECF8427E", "0.5", "2027-01-02"),
     "coalesce($1, price), $2, $1 FROM items ORDER BY id": ("0.123456789012345", "x"),
     "id + $1, weight * $2, id % $3, at + $4, day - $5 FROM items ORDER BY id": ("1", "1.5", "2", "1 day", "2027-01-01"),
     "id FROM items WHERE id = ANY($1) AND name <> ALL($2) AND price BETWEEN $3 AND $4 ORDER BY id": ("{1,3}", "{x}", "1", "9"),
@@ -69,6 +70,9 @@ WITHOUT_PARAMETERS = (
     """'{1}'::pg_catalog._int4, '{a}'::"pg_catalog"."_text", '{D41D8CD9-8F00-B204-E980-0998ECF8427E}'::_uuid""",
     "id FROM items WHERE EXISTS (SELECT 1 FROM (SELECT id + 1 AS items FROM items) parts WHERE parts.items = items.id) ORDER BY id",
     "id, (SELECT * FROM (VALUES (2), (3)) v (name) WHERE name = name.id), (SELECT max(b.name) FROM items b WHERE b.id < name.id) FROM items name ORDER BY id",
+    "left(name, '2'), right(name, '-1'), round(price, '1'), id + '1', '3' * weight, lag(id, '1') OVER (ORDER BY id) FROM items ORDER BY id",
+    "n FROM generate_series('1', 3) n, generate_series(1, '2') m ORDER BY 1",
+    "id + '1.5' FROM items",
     "pg_sleep(0.01), pg_sleep(-1), 7",
     "id, x FROM items, jsonb_array_elements(doc) x WHERE id = 2 ORDER BY 2",
     "x FROM (SELECT i.*, x FROM items i, jsonb_array_elements_text(doc) x) all_rows WHERE NOT is_sold ORDER BY 1",
@@ -145,6 +149,15 @@ def test_a_violation_names_its_table_and_its_constraint_or_column():
         for values in ("(1, 'b', 1)", "(2, 'a', 1)", "(2, 'b', NULL)", "(2, 'b', 0)"):
             ours, theirs = (names(session, values) for session in sessions)
             assert ours == theirs, (ours, theirs)
+
+
+def test_deallocate_closes_a_statement_that_the_driver_has_prepared():
+    with Deployment() as app, app.connect() as session:
+        connection = session.pgconn
+        for run in (connection.exec_, lambda text: connection.exec_params(text, [])):
+            assert not connection.prepare(b"own", b"SELECT 1").error_message
+            assert run(b"DEALLOCATE own").command_status == b"DEALLOCATE"
+            assert b"does not exist" in connection.exec_prepared(b"own", []).error_message
 
 
 def test_explain_takes_parameters():

@@ -196,6 +196,9 @@ where
         }
 
         self.meter.statements.increment(1);
+        if let Some(answer) = self.statements.deallocate(statement, &self.session)? {
+            return Ok(Some(answer));
+        }
         // Statements that the client sends before one `Sync` share a transaction, as in PostgreSQL.
         self.session.set_pipelined(!self.guard.input.is_sync_next());
         let binary_columns = portal.formats.iter().map(|format| matches!(format, Format::Binary)).collect();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::scalar::ScalarValue;
-use daybook_session::{DefinitionsMark, SqlError, Statement};
+use daybook_session::{Answer, DefinitionsMark, Session, SqlError, Statement};
 use daybook_text::sqlstate;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -80,6 +80,14 @@ impl Named<Arc<Prepared>> {
             duplicate: sqlstate::DUPLICATE_PREPARED_STATEMENT,
         };
         Self { entries: HashMap::new(), max, words }
+    }
+
+    /// Runs `statement` if it is a `DEALLOCATE` of one of these. Drivers on an old libpq close their statements in this way.
+    pub fn deallocate(&mut self, statement: &Statement, session: &Session) -> Result<Option<Answer>, SqlError> {
+        let Some(name) = statement.deallocated().filter(|name| self.contains(name)) else { return Ok(None) };
+        session.check_not_aborted()?;
+        self.remove(name);
+        Ok(Some(Answer::Done { tag: "DEALLOCATE".to_owned(), notice: None }))
     }
 }
 

@@ -37,6 +37,10 @@ where
                 self.move_portal(name, max).await?;
                 continue;
             }
+            if let Some(answer) = self.statements.deallocate(statement, &self.session)? {
+                self.answer_without_rows(answer).await?;
+                continue;
+            }
             let answer =
                 self.guard.run_with_notices(&mut self.output, self.session.execute(statement, Vec::new())).await??;
             self.answer_simple(answer).await?;

@@ -128,7 +128,7 @@ pub use time::finality::{Finality, PlanFinality};
 pub use time::intervals::{length_range_us, literal, shifted_time};
 pub use time::watermark::{ColumnWatermark, WatermarkKey};
 pub use time::{TimeCondition, constant_length_us};
-pub use typing::is_char_field;
+pub use typing::{DECIMAL_PARAMETER, is_char_field};
 pub use walk::ast::visit_expressions;
 pub use walk::plan::{on_expr, on_plan, transform_plan, visit_plan_expressions};
 pub use workarounds::guarded_calls::{needs_guard, with_guards};

@@ -67,6 +67,7 @@ pub(crate) use unused_with_queries::with_unread_queries;
 pub(crate) fn rewrite(query: &mut Query, may_repeat: bool, destination: Destination) -> Result<(), SqlError> {
     let _ = walk(query, &mut operator_chains::Balance);
     invalid::refuse(query)?;
+    let _ = walk(query, &mut argument_types::QuotedIntegers);
     visit_expressions(query, &mut |expr| {
         qualified_subscript(expr);
         subqueries::quantified_row(expr);

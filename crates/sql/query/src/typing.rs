@@ -69,6 +69,7 @@ use keys::{comparable, key, order_keys};
 use numbers::narrowed;
 pub(crate) use numbers::{element, is_untyped, with_element};
 pub use padded_char::is_char_field;
+pub use parameters::DECIMAL_PARAMETER;
 use projection::{named, project};
 pub(crate) use stand_in::{for_planner, original, source};
 pub(crate) use varchar::COMPARED_VARCHAR;

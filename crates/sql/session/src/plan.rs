@@ -40,8 +40,8 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
 use daybook_handle::DefinitionKind;
 use daybook_query::{
-    QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error, transform_plan,
-    visit_plan_expressions, with_session_parameters,
+    DECIMAL_PARAMETER, QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error,
+    transform_plan, visit_plan_expressions, with_session_parameters,
 };
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
@@ -342,7 +342,7 @@ pub(crate) fn types(plan: &LogicalPlan, known: Vec<Option<FieldRef>>) -> Result<
             // A decimal parameter in a computation gets the widest decimal type, so that it is not rounded to the scale
             // of a column. In a comparison, it keeps the column's type, which allows a lookup by key.
             if computed.contains(name) && field.as_ref().is_some_and(|field| field.data_type().is_decimal()) {
-                types[number - 1] = Some(Arc::new(Field::new("", DataType::Decimal128(38, 10), true)));
+                types[number - 1] = Some(Arc::new(Field::new("", DECIMAL_PARAMETER, true)));
                 is_widened = true;
             }
         }

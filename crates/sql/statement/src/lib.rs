@@ -479,6 +479,11 @@ fn discard(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
 pub const ROLE: &str = "role";
 
 impl Statement {
+    /// If this is a `DEALLOCATE` of one statement, its name.
+    pub fn deallocated(&self) -> Option<&str> {
+        if let Kind::Setting(SettingStatement::Deallocate(name)) = &*self.kind { name.as_deref() } else { None }
+    }
+
     /// Whether it creates a temporary table or view. Its names must be resolved.
     pub fn creates_temporary(&self) -> bool {
         match &*self.kind {

@@ -156,8 +156,8 @@ fn read_constant(value: &mut Expr, op: &BinaryOperator, other: &DataType) {
     *value = match Type::of(other) {
         Type::Bytea => bytea_of_text(text).map_or_else(|| overloaded("bytea", "UTC").call(vec![lit(&**text)]), lit),
         Type::Array(_) => cast(value.clone(), array),
-        _ if other.is_decimal() && matches!(op, Plus | Minus | Multiply | Divide | BinaryOperator::Modulo) => {
-            cast(value.clone(), STAND_IN)
+        _ if other.is_numeric() && matches!(op, Plus | Minus | Multiply | Divide | BinaryOperator::Modulo) => {
+            cast(value.clone(), if other.is_decimal() { STAND_IN } else { other.clone() })
         }
         Type::Bool | Type::Interval if *op != StringConcat => cast(value.clone(), other.clone()),
         _ => return,

@@ -2,14 +2,19 @@
 //! `$1` an integer. A function with a signature in `daybook-function` types its parameters itself, so only the others are
 //! here.
 
+use std::ops::ControlFlow;
+
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArguments, ObjectName, TableFactor,
-    TableFunctionArgs, TimezoneInfo, UnaryOperator,
+    TableFunctionArgs, TimezoneInfo, UnaryOperator, Value,
 };
 
+use super::literals::string;
 use super::result_names::last;
 use super::set_returning_functions::is_number;
 use super::{arguments, casts};
+use crate::SqlError;
+use crate::walk::ast::Pass;
 
 /// `None` stands for an argument that is a text, or whose type follows from the other arguments.
 type Signature = &'static [Option<DataType>];
@@ -65,6 +70,29 @@ pub(super) fn typed_operands_in_from(factor: &mut TableFactor) -> Vec<(&mut Expr
         | TableFactor::Function { name, args, .. } => typed_arguments(name, args),
         _ => Vec::new(),
     }
+}
+
+/// Reads a string constant as a number where a function takes an integer. A driver that writes the values of parameters
+/// into the statement sends `left(name, '2')`.
+pub(super) struct QuotedIntegers;
+
+impl Pass for QuotedIntegers {
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        unquote(typed_operands_in_from(factor))
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        unquote(typed_operands(expr))
+    }
+}
+
+fn unquote(operands: Vec<(&mut Expr, DataType)>) -> ControlFlow<SqlError> {
+    for (operand, _) in operands.into_iter().filter(|(_, kind)| casts::is_integer(kind)) {
+        if let Some(number) = string(operand).and_then(|text| text.trim_ascii().parse::<i64>().ok()) {
+            *operand = Expr::value(Value::Number(number.to_string(), false));
+        }
+    }
+    ControlFlow::Continue(())
 }
 
 pub(super) fn conditions<'a>(all: impl IntoIterator<Item = &'a mut Expr>) -> Vec<(&'a mut Expr, DataType)> {

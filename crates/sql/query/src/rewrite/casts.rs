@@ -309,7 +309,7 @@ fn is_double(data_type: &DataType) -> bool {
     matches!(data_type, DataType::DoublePrecision | DataType::Double(_) | DataType::Float8)
 }
 
-fn is_integer(data_type: &DataType) -> bool {
+pub(super) fn is_integer(data_type: &DataType) -> bool {
     matches!(
         data_type,
         DataType::Int(_)

@@ -17,12 +17,21 @@ use daybook_value::{NUMERIC, PG_TYPE_KEY};
 use super::numbers::{Operand, common, convert, element, is_untyped, number_types, operands, type_of};
 use super::uuids::holds_uuids;
 
+/// The type of a `numeric` parameter that must not be rounded. A value that is bound to it keeps its own scale.
+pub const DECIMAL_PARAMETER: DataType = DataType::Decimal128(38, 10);
+
 /// Gives a type to the operands of `expr` that are parameters without one.
 pub(super) fn infer(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     match expr {
         Expr::Case(case) => {
             let results = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
             infer_alternatives(results.chain(case.else_expr.as_deref_mut()).collect(), schema)?;
+        }
+        Expr::BinaryExpr(own) if own.op.is_numerical_operators() => {
+            infer_alternatives(vec![&mut own.left, &mut own.right], schema)?;
+        }
+        Expr::InList(own) if is_open(&own.expr) => {
+            infer_alternatives(own.list.iter_mut().chain([&mut *own.expr]).collect(), schema)?;
         }
         Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
             ("coalesce" | "greatest" | "least" | "nullif", values) => {
@@ -33,7 +42,7 @@ pub(super) fn infer(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
             }
             // This is `value = ANY ($1)`.
             ("array_has", [array, value]) if is_open(array) => {
-                give(array, &Field::new_list("", like(&value.to_field(schema)?.1), true));
+                give(array, &array_like(&value.to_field(schema)?.1));
             }
             (
                 "array_append" | "array_has" | "array_position" | "array_positions" | "array_remove_all",
@@ -69,13 +78,13 @@ fn infer_alternatives(values: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
-/// The type of a parameter beside a value of `field`. It has no scale, which would round it. Of the types that are stored
-/// as text, only `uuid`, `json` and `jsonb` are kept: the others convert a text where they meet it.
+/// The type of a parameter beside a value of `field`. Of the types that are stored as text,
+/// only `uuid`, `json` and `jsonb` are kept: the others convert a text where they meet it.
 fn like(field: &Field) -> Field {
     let data_type = match field.data_type() {
-        DataType::List(item) => DataType::List(Arc::new(like(item))),
+        DataType::List(item) => return array_like(item),
         DataType::UInt32 | DataType::UInt64 => DataType::Int64,
-        kind if kind.is_decimal() => NUMERIC,
+        kind if is_exact(kind) => DECIMAL_PARAMETER,
         kind if kind.is_string() || kind.is_null() => DataType::Utf8,
         kind => kind.clone(),
     };
@@ -84,6 +93,15 @@ fn like(field: &Field) -> Field {
         Some(name @ ("uuid" | "json" | "jsonb")) => field_of_type.with_metadata([(PG_TYPE_KEY, name)]),
         _ => field_of_type,
     }
+}
+
+fn array_like(item: &Field) -> Field {
+    let item = if is_exact(item.data_type()) { Field::new_list_field(NUMERIC, true) } else { like(item) };
+    Field::new_list("", item, true)
+}
+
+fn is_exact(kind: &DataType) -> bool {
+    kind.is_decimal() || *kind == NUMERIC
 }
 
 fn is_open(value: &Expr) -> bool {

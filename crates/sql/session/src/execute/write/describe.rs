@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use daybook_auth::{Operation, Resource};
-use daybook_query::SqlError;
+use daybook_query::{DECIMAL_PARAMETER, SqlError};
 use daybook_statement::write::{ConflictAction, Write};
 use daybook_value::NUMERIC;
 
-use super::plan::{Query, WritePlan, plain, without_position};
+use super::plan::{Query, Source, WritePlan, plain, without_position};
 use super::policies::is_restricted_in;
 use super::target::target_table;
 use super::unique_claims::{UniqueIndex, unique_indexes};
@@ -66,8 +66,8 @@ fn describe_write(
         // gets an Arrow decimal. `write.parameters` is sorted, with each occurrence.
         if field.data_type().is_decimal() || *field.data_type() == NUMERIC {
             let second = write.parameters.partition_point(|other| other < index) + 1;
-            *field =
-                plain(if write.parameters.get(second) == Some(index) { DataType::Decimal128(38, 10) } else { NUMERIC });
+            let is_in_query = write.parameters.get(second) == Some(index) || matches!(plan.source, Source::Query(_));
+            *field = plain(if is_in_query { DECIMAL_PARAMETER } else { NUMERIC });
         }
     }
 
