@@ -140,7 +140,8 @@ fn the_copy_of_the_catalog_follows_a_topic_to_its_new_name() {
             .unwrap();
         catalog
     };
-    let (earlier, later) = (with_topic("staged"), with_topic("committed"));
+    let earlier = with_topic("staged");
+    let later = with_topic("committed");
     assert!(CatalogUpdate::between(&earlier, &later).apply(&earlier).topics().eq(later.topics()));
 }
 

@@ -81,7 +81,9 @@ impl RowEncoder {
 /// Writes a text such as `1 2` as an array whose first position is 0.
 fn write_int2_vector(out: &mut BytesMut, text: &str) {
     let items: Vec<i16> = text.split(' ').filter_map(|item| item.parse().ok()).collect();
-    let (dimensions, has_nulls, lower_bound) = (1, 0, 0);
+    let dimensions = 1;
+    let has_nulls = 0;
+    let lower_bound = 0;
     for number in [dimensions, has_nulls, Type::INT2.oid(), items.len() as u32, lower_bound] {
         out.put_u32(number);
     }

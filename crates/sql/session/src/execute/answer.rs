@@ -71,7 +71,8 @@ pub fn check_columns(described: Option<&SchemaRef>, schema: &SchemaRef) -> Resul
     let is_same =
         |(old, new): (&FieldRef, &FieldRef)| old.name() == new.name() && type_of_field(old) == type_of_field(new);
     let has_same_columns = |described: &SchemaRef| {
-        let (old, new) = (described.fields(), schema.fields());
+        let old = described.fields();
+        let new = schema.fields();
         Arc::ptr_eq(described, schema) || old.len() == new.len() && old.iter().zip(new).all(is_same)
     };
     if described.is_some_and(has_same_columns) {
