@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct CatalogUpdate {
     configs: DynamicConfigs,
     table_topics: TableTopics,
-    /// Includes the topics that have another name now, as one has after the commit of its staged records.
+    /// A large transaction creates a topic under a temporary name, and renames it at the commit. A renamed topic is both
+    /// deleted and changed.
     deleted: Vec<TopicId>,
     /// Encoded as in a checkpoint.
     changed: Vec<(TopicId, Bytes)>,

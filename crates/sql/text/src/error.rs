@@ -35,7 +35,7 @@ pub enum Rule {
 pub enum ErrorCause {
     /// The statement reads a row that does not fit its table.
     UnfitRow,
-    /// The columns of a result differ from those that the client was told when it prepared the statement.
+    /// The columns of the result have changed since the client prepared the statement.
     ChangedResultType,
     /// A row has violated a rule of the table with this stored name.
     Violation { table: String, rule: Rule },

@@ -65,8 +65,8 @@ impl Answer {
     }
 }
 
-/// Fails if the columns of `schema` have other names or types than the client was told when it prepared the statement. The
-/// client would take the values of one column for those of another.
+/// When a client prepares a statement, it receives the columns of the result, which are `described`. It uses them to read all
+/// later results. This function fails if a name or a type in `schema` is different, because the client would misread the rows.
 pub fn check_columns(described: Option<&SchemaRef>, schema: &SchemaRef) -> Result<(), SqlError> {
     let is_same =
         |(old, new): (&FieldRef, &FieldRef)| old.name() == new.name() && type_of_field(old) == type_of_field(new);
