@@ -77,7 +77,7 @@ pub use last_rows::{Keys, LastRows, RowChanges};
 pub use lineage::type_digest;
 pub use optimize::optimize_for_maintenance;
 pub use recursion_limit_option::RecursionLimit;
-pub use state::RowVersion;
+pub use state::{InlineKey, RowVersion};
 pub use state_tables::StateTables;
 pub use time::Times;
 pub use work_meter::{MeasuredWork, MeterReading, ProcessorUse, Work, WorkMeter};

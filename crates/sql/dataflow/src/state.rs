@@ -24,6 +24,7 @@ use daybook_kv::{KvTable, TablesBatch, TablesError};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
+use smallvec::SmallVec;
 
 pub(crate) use deletions::Deletions;
 pub(crate) use derivations::{Copies, Derivations};
@@ -38,6 +39,9 @@ use crate::{Arena, DataflowError};
 
 /// The approximate memory overhead per key, excluding the key and entry bytes.
 const SLOT_BYTES: usize = 64;
+
+/// The key of a map. One integer or uuid fits into it, which saves an allocation, and a cache miss in each lookup.
+pub type InlineKey = SmallVec<[u8; 23]>;
 
 /// The value stored under a key. A key that was never changed has the default value.
 pub(crate) trait Entry: Default {
@@ -152,7 +156,7 @@ impl Size {
 /// Without a `table`, the state exists only in memory, and is neither saved nor evicted. An `Arena` is a list of byte
 /// strings in one buffer.
 pub(crate) struct Cache<E> {
-    slots: IndexMap<Box<[u8]>, Slot<E>, DefaultHashBuilder>,
+    slots: IndexMap<InlineKey, Slot<E>, DefaultHashBuilder>,
     table: Option<KvTable>,
     /// Whether every entry of the table is also in memory.
     complete: bool,
@@ -214,7 +218,7 @@ impl<E: Entry> Cache<E> {
             let (storage_key, value) = pair?;
             key_layout::key(&storage_key, &value).map(Box::from).ok_or(StateError::Malformed)
         });
-        let new = self.slots.iter().filter(|(_, slot)| !slot.in_table).map(|(key, _)| Ok(key.clone()));
+        let new = self.slots.iter().filter(|(_, slot)| !slot.in_table).map(|(key, _)| Ok(Box::from(&key[..])));
         stored.chain(new.collect::<Vec<_>>())
     }
 
@@ -315,7 +319,7 @@ impl<E: Entry> Cache<E> {
                 self.size.rows += entry.rows();
                 self.size.bytes += key.len() + SLOT_BYTES + entry.bytes();
                 let slot = Slot { in_table: !entry.is_empty(), entry, dirty: false, used: true };
-                Ok((index, vacant.insert(key.into(), slot).1))
+                Ok((index, vacant.insert(InlineKey::from_slice(key), slot).1))
             }
         }
     }

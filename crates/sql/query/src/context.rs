@@ -35,6 +35,7 @@ use crate::bind::provider::Provider;
 use crate::bind::types::PostgresTypes;
 use crate::bind::{grouped_subqueries, operators};
 use crate::bound_columns::InputColumns;
+use crate::correlated_subqueries::nested::{self, NestedPlan};
 use crate::optimize::volatility;
 use crate::subquery_order::{self, Destination};
 use crate::time::{clock, emit};
@@ -50,6 +51,15 @@ pub struct Extras {
     pub functions: Vec<Arc<ScalarUDF>>,
     /// Consulted before the context's own type planner.
     pub types: Option<Arc<dyn TypePlanner>>,
+}
+
+/// The plans of one query, before their optimization.
+#[derive(Clone, Debug)]
+pub struct QueryPlans {
+    /// Its correlated subqueries are joins.
+    pub joined: LogicalPlan,
+    /// The input of [`QueryContext::nested`], if the query has such subqueries or `EXISTS`.
+    pub with_subqueries: Option<LogicalPlan>,
 }
 
 /// Plans queries over the relations of a `Names`, with given settings. Cheap to clone.
@@ -75,6 +85,13 @@ pub struct QueryContext {
     pub(crate) has_barriers: bool,
     /// Whether a lateral relation gets only the rows that pass the conditions before it.
     filters_first: bool,
+}
+
+impl QueryPlans {
+    /// Applies the same change to both plans.
+    pub fn try_map(self, change: impl Fn(LogicalPlan) -> Result<LogicalPlan, SqlError>) -> Result<Self, SqlError> {
+        Ok(Self { joined: change(self.joined)?, with_subqueries: self.with_subqueries.map(change).transpose()? })
+    }
 }
 
 impl QueryContext {
@@ -173,9 +190,14 @@ impl QueryContext {
     }
 
     /// The plan of a parsed query. `parameters` are the types of `$1`, `$2`, … as far as they are known.
-    pub fn plan_query(&self, mut query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
+    pub fn plan_query(&self, query: Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan, SqlError> {
+        Ok(self.plans_of(query, parameters)?.joined)
+    }
+
+    /// Like [`Self::plan_query`], for a caller that can also run a subquery for each outer row.
+    pub fn plans_of(&self, mut query: Query, parameters: &[Option<FieldRef>]) -> Result<QueryPlans, SqlError> {
         rewrite::refuse_ignored(&mut query, &self.state, &*self.names)?;
-        let plan = self.plan_for(Destination::Client, &query, parameters)?;
+        let plan = self.plans_for(Destination::Client, &query, parameters)?;
         // DataFusion does not plan a WITH query that nothing reads, whereas PostgreSQL reports its errors. So a variant
         // that reads them all is planned too, only for those errors.
         match rewrite::with_unread_queries(query).map(|all| self.plan_for(Destination::Client, &all, parameters)) {
@@ -201,6 +223,15 @@ impl QueryContext {
         query: &Query,
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
+        Ok(self.plans_for(destination, query, parameters)?.joined)
+    }
+
+    fn plans_for(
+        &self,
+        destination: Destination,
+        query: &Query,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<QueryPlans, SqlError> {
         let plan = |naming| self.plan_named(query, parameters, naming, destination);
         match plan(Naming::Plain) {
             // A duplicate column name may be harmless, so retry.
@@ -224,7 +255,7 @@ impl QueryContext {
         parameters: &[Option<FieldRef>],
         naming: Naming,
         destination: Destination,
-    ) -> Result<LogicalPlan, SqlError> {
+    ) -> Result<QueryPlans, SqlError> {
         let mut plan = self.untyped(query.clone(), parameters, naming, destination, &[])?;
         // Names are resolved before types are known, so a column that `USING` converts needs a second attempt.
         let widened = typing::widened_by_using(&plan);
@@ -235,7 +266,7 @@ impl QueryContext {
         // `OuterQuery` means that this is the query of a view or a policy inside another query. The other passes run
         // only once, on the whole plan.
         if matches!(destination, Destination::OuterQuery) {
-            return Ok(plan);
+            return Ok(QueryPlans { joined: plan, with_subqueries: None });
         }
 
         // This check must run before `subquery_order` removes unused sorts, whose keys it also checks. But its error is
@@ -264,8 +295,11 @@ impl QueryContext {
             .and_then(function_scans::distinguish)
             .and_then(|plan| if self.filters_first { correlated_subqueries::copy_conditions(plan) } else { Ok(plan) })
             .and_then(|plan| shared_rows::mark(plan, destination))
-            .and_then(correlated_subqueries::join_subqueries)
-            .and_then(shared_rows::unmark_single)
+            .and_then(|plan| {
+                let with_subqueries = (!is_maintained && nested::has_nested_form(&plan)).then(|| plan.clone());
+                let joined = correlated_subqueries::join_subqueries(plan).and_then(shared_rows::unmark_single)?;
+                Ok(QueryPlans { joined, with_subqueries })
+            })
             .map_err(to_sql_error)
     }
 
@@ -321,6 +355,16 @@ impl QueryContext {
             state.execution_props_mut().query_execution_start_time = Some(now.and_utc());
         }
         optimize::optimize(&state, plan, self.deadline).map_err(to_sql_error)
+    }
+
+    /// The optimized plans of a query and of its separate subqueries, from [`QueryPlans::with_subqueries`].
+    pub fn nested(&self, plan: LogicalPlan, parameter_count: usize) -> Result<NestedPlan, SqlError> {
+        let separated = shared_rows::unmark_single(plan).and_then(|plan| nested::separate(plan, parameter_count));
+        let mut separated = separated.map_err(to_sql_error)?;
+        for plan in separated.subqueries.iter_mut().map(|own| &mut own.plan).chain([&mut separated.main]) {
+            *plan = self.optimize(plan)?;
+        }
+        Ok(separated)
     }
 
     /// Returns the error of a constant in an optimized plan, such as `1 / 0.0`. PostgreSQL reports it even if no row reaches it.

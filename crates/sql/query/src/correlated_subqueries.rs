@@ -22,11 +22,14 @@
 //!
 //! Step 1 copies the plan of the outer rows. So plans grow with each level of nesting (`size.rs`), and both copies must
 //! return the same rows (`crate::shared_rows`).
+//!
+//! For a few outer rows, running the subquery for each of them costs less. `nested.rs` prepares a plan for that.
 
 mod distant_references;
 mod filters_first;
 mod free_columns;
 mod join_conditions;
+pub(crate) mod nested;
 mod outer;
 mod pull_up;
 mod random_values;

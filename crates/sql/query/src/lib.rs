@@ -86,10 +86,11 @@ mod tests;
 
 pub use bind::expansion::check_expansion;
 pub use bound_columns::type_category;
-pub use context::{Extras, QueryContext, finish_view_plan, result_columns};
+pub use context::{Extras, QueryContext, QueryPlans, finish_view_plan, result_columns};
+pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall};
 pub use daybook_function::{
-    FOLD_INPUT, Fold, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants, bytea_of_text,
-    fold_of_window, jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
+    FOLD_INPUT, Fold, NOW_FUNCTIONS, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants,
+    bytea_of_text, fold_of_window, jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
 };
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
@@ -102,7 +103,9 @@ pub use interruption::{check_interruption, interrupted};
 pub use json_shapes::json_shapes;
 pub use names::{Named, Names, Versions};
 pub use one_relation::{context_of_rows, is_row_by_row, over_scan, select_from_rows};
-pub use open_constants::{ConstantPlace, compared_types, replace_constants, with_session_parameters};
+pub use open_constants::{
+    ConstantPlace, compared_types, replace_constants, with_clock_parameter, with_session_parameters,
+};
 pub use parse::as_of::{AsOf, cut_as_of};
 pub use parse::column_names::{columns_of, with_column_names, written_like};
 pub use parse::create_function::CreateFunction;

@@ -7,6 +7,7 @@
 //! - In `WHERE` and `ON`, the operands of comparisons, `BETWEEN`, `IN` and `= ANY (ARRAY[…])`.
 //! - Within such an operand or an item of an ungrouped select list, the operands of arithmetic.
 //! - The `OFFSET` of the whole query.
+//! - The arguments of `set_config` and of the functions for advisory locks.
 //!
 //! A *typed plan* has passed the stage that gives it PostgreSQL's types. Types that Arrow stores as strings are told
 //! apart by the metadata of their field: `PG_TYPE_KEY` names the type, and `COMPARISON_KEY` marks one that does not
@@ -23,8 +24,9 @@ use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{self as logical, ExprSchemable, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType as SqlType, Expr, GroupByExpr, JoinConstraint, JoinOperator, LimitClause, Query,
-    Select, SelectItem, TimezoneInfo, UnaryOperator, Value,
+    BinaryOperator, CastKind, DataType as SqlType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    GroupByExpr, JoinConstraint, JoinOperator, LimitClause, Query, Select, SelectItem, TimezoneInfo, UnaryOperator,
+    Value,
 };
 use daybook_function::NOW_FUNCTIONS;
 use daybook_text::byte_of;
@@ -90,27 +92,29 @@ pub fn compared_types(plan: &LogicalPlan) -> BTreeMap<usize, Option<SqlType>> {
     types.into_iter().filter_map(only_type).collect()
 }
 
-/// A plan that several sessions share must have nothing of one session. So this replaces `now()` by the parameter with
-/// the index `clock`. The parameters after it stand for the user and for settings. They get the type text, which the
-/// planner does not know within views and policies.
-pub fn with_session_parameters(plan: LogicalPlan, clock: usize) -> Result<LogicalPlan, SqlError> {
-    let parameter = |index: usize, kind: DataType| {
-        let field = Arc::new(Field::new("", kind, true));
-        Transformed::yes(logical::Expr::Placeholder(Placeholder::new_with_field(
-            format!("${}", index + 1),
-            Some(field),
-        )))
-    };
-    let replaced = rewrite(plan, &|part, columns| {
-        Ok(match (&part, parameter_index(&part)) {
-            (logical::Expr::ScalarFunction(call), _) if NOW_FUNCTIONS.contains(&call.name()) => {
-                parameter(clock, part.get_type(columns)?)
-            }
-            (_, Some(index)) if index > clock => parameter(index, DataType::Utf8),
-            _ => Transformed::no(part),
-        })
+/// In a plan that several sessions share, the parameters from the index `first` on stand for the user and for settings.
+/// This gives them the type text, which the planner does not know within views and policies.
+pub fn with_session_parameters(plan: LogicalPlan, first: usize) -> Result<LogicalPlan, SqlError> {
+    let typed = rewrite(plan, &|part, _| match parameter_index(&part).filter(|index| *index >= first) {
+        Some(index) => Ok(Transformed::yes(parameter(index, Field::new("", DataType::Utf8, true)))),
+        None => Ok(Transformed::no(part)),
+    });
+    typed.map_err(to_sql_error)
+}
+
+/// Replaces `now()` by the parameter with this `index`, so that the plan can be used again.
+pub fn with_clock_parameter(plan: LogicalPlan, index: usize) -> Result<LogicalPlan, SqlError> {
+    let replaced = rewrite(plan, &|part, columns| match &part {
+        logical::Expr::ScalarFunction(call) if NOW_FUNCTIONS.contains(&call.name()) => {
+            Ok(Transformed::yes(parameter(index, Field::new("", part.get_type(columns)?, false))))
+        }
+        _ => Ok(Transformed::no(part)),
     });
     replaced.map_err(to_sql_error)
+}
+
+fn parameter(index: usize, field: Field) -> logical::Expr {
+    logical::Expr::Placeholder(Placeholder::new_with_field(format!("${}", index + 1), Some(Arc::new(field))))
 }
 
 struct Constants<'a> {
@@ -136,10 +140,11 @@ impl Pass for Constants<'_> {
         // With grouping, an item must be equal to an expression of another clause.
         let is_grouped = !matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty());
         for item in select.projection.iter_mut().filter(|_| !is_grouped && select.distinct.is_none()) {
-            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                && matches!(expr, Expr::BinaryOp { .. } | Expr::Nested(_))
-            {
-                self.typed(expr);
+            let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { continue };
+            match expr {
+                Expr::BinaryOp { .. } | Expr::Nested(_) => self.typed(expr),
+                Expr::Function(call) => self.arguments(call),
+                _ => {}
             }
         }
         ControlFlow::Continue(())
@@ -180,7 +185,25 @@ impl Constants<'_> {
     }
 
     fn compared(&mut self, operand: &mut Expr) {
-        if is_text(operand) { self.offer(operand, ConstantPlace::ComparedText) } else { self.typed(operand) }
+        match operand {
+            Expr::Tuple(columns) => columns.iter_mut().for_each(|column| self.compared(column)),
+            _ if is_text(operand) => self.offer(operand, ConstantPlace::ComparedText),
+            _ => self.typed(operand),
+        }
+    }
+
+    fn arguments(&mut self, call: &mut Function) {
+        let name = call.name.to_string().to_lowercase();
+        let name = name.trim_start_matches("pg_catalog.");
+        let FunctionArguments::List(list) = &mut call.args else { return };
+        for (at, argument) in list.args.iter_mut().enumerate() {
+            let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = argument else { continue };
+            if name == "set_config" && at < 2 && is_text(value) {
+                self.offer(value, ConstantPlace::Typed);
+            } else if name.starts_with("pg_advisory_") || name.starts_with("pg_try_advisory_") {
+                self.typed(value);
+            }
+        }
     }
 
     /// Offers the constants of `operand` whose types do not depend on other operands.

@@ -34,6 +34,7 @@ pub(crate) mod prepared_statements;
 pub(crate) mod project;
 mod proposal;
 pub(crate) mod query;
+mod recorded_calls;
 pub(crate) mod refuse_data_loss;
 pub(crate) mod rename;
 mod replace_view;

@@ -8,8 +8,8 @@
 //! `inputs` records it. `catalog` has the system relations, and `functions` the functions that depend on the session. These
 //! two and `names` are recursive: a query can name a system relation, which plans the views whose columns it lists.
 //!
-//! A *short* plan, which reads a few rows by keys or indexes, can serve all sessions: see `shared_plan`, its
-//! `session_values`, and the cache `shared_plans`.
+//! `reuse` decides whether a plan can be cached. A *short* plan, which reads a few rows, can serve all queries of its shape:
+//! see `shared_plan`, its `session_values`, and the cache `shared_plans`.
 //!
 //! A plan cannot run until it has passed `checked`, which uses `applied_policies` and `captured_columns`.
 
@@ -23,6 +23,7 @@ pub(crate) mod inputs;
 pub(crate) mod maintained_names;
 pub(crate) mod names;
 pub(crate) mod policies;
+pub(crate) mod reuse;
 pub(crate) mod row_locks;
 pub(crate) mod session_values;
 pub(crate) mod shared_plan;
@@ -31,7 +32,7 @@ pub(crate) mod shared_plans;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Cast, Expr, Limit, LogicalPlan};
@@ -40,8 +41,8 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, Query};
 use daybook_handle::DefinitionKind;
 use daybook_query::{
-    DECIMAL_PARAMETER, QueryContext, SqlError, cast_parameters, print_catalog_vectors, result_columns, to_sql_error,
-    transform_plan, visit_plan_expressions, with_session_parameters,
+    DECIMAL_PARAMETER, QueryContext, QueryPlans, SqlError, cast_parameters, print_catalog_vectors, result_columns,
+    to_sql_error, transform_plan, visit_plan_expressions, with_clock_parameter, with_session_parameters,
 };
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::query::{PARAMETERS_MAX, give_position};
@@ -49,22 +50,26 @@ use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
 use daybook_value::PG_TYPE_KEY;
 
-use self::checked::UncheckedPlan;
+use self::checked::{Operators, UncheckedPlan};
 use crate::context::captured_inputs::CapturedInputs;
 use crate::context::output;
 use crate::plan::applied_policies::AppliedPolicies;
 use crate::plan::captured_columns::{CapturedColumns, ChangedColumns};
+use crate::plan::catalog::cache::CatalogCache;
 use crate::plan::catalog::pg::{complete_name_casts, fill, nothing, replace_table_oids};
 use crate::plan::functions::advisory_locks::lock_columns;
 use crate::plan::functions::set_config::check_calls;
 use crate::plan::functions::signal_backend::refuse_misplaced_calls;
 use crate::plan::inputs::{PlanTopics, Uses};
 use crate::plan::names::SessionNames;
+use crate::plan::reuse::{Calls, Reuse};
 use crate::plan::row_locks::LockingQueries;
-use crate::scan::short_plan::ShortPlan;
+use crate::plan::shared_plans::SharedPlans;
+use crate::scan::short_plan::{Refusal, ShortPlan};
 
 /// Maximum cached plans per session.
 const PLANS_MAX: usize = 256;
+const SHAPED_PLANS_MAX: usize = 64;
 
 /// An optimized plan that may have parameters.
 #[derive(Clone, Debug)]
@@ -87,9 +92,7 @@ pub(crate) struct Planned {
     pub columns_of_views: CapturedColumns,
     /// The columns of such tables that it reads, and that a migration has added or changed.
     pub changed_columns: ChangedColumns,
-    /// Whether the plan may be cached. It may not if it reads the clock, system relations or files, or has a volatile
-    /// function.
-    pub keep: bool,
+    pub reuse: Reuse,
     /// Whether the plan can contain the value of `now()`.
     pub reads_clock: bool,
     /// Whether the query calls a function such as `random()`, also inside a view or a user's function.
@@ -107,10 +110,13 @@ pub(crate) struct Planned {
 }
 
 /// Plans by statement.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Plans {
     /// The planning context for the current settings, with the value of `transaction_read_only` that its functions report.
     pub context: Option<(QueryContext, bool)>,
+    /// The plans for a shape that only this session can run.
+    pub shaped: SharedPlans,
+    pub catalogs: Arc<CatalogCache>,
     kept: HashMap<usize, CachedPlan>,
     clock: u64,
 }
@@ -125,9 +131,22 @@ struct CachedPlan {
     used: u64,
 }
 
+impl Default for Plans {
+    fn default() -> Self {
+        let shaped = SharedPlans::new(SHAPED_PLANS_MAX);
+        Self { context: None, shaped, catalogs: Arc::default(), kept: HashMap::new(), clock: 0 }
+    }
+}
+
 impl Plans {
+    /// Forgets all that depends on the settings or on the user.
     pub fn clear(&mut self) {
-        self.kept.clear();
+        *self = Self::default();
+    }
+
+    /// Call it when only the settings of an application have changed, such as `app.tenant`.
+    pub fn forget_settings(&mut self) {
+        self.kept.retain(|_, cached| !cached.planned.uses.settings);
     }
 
     /// The cached plan of `statement`, if it was made with these `definitions` and accepts the `given` parameter types.
@@ -213,48 +232,71 @@ pub(crate) fn plan(
     // Some catalog queries of tools read only system relations that are always empty here, with syntax that the planner
     // lacks. If planning such a query fails, `nothing` gives a query that returns no rows in its place.
     let without_rows = |error: SqlError| match nothing(&query.query) {
-        Some(select) => context.plan(&select),
+        Some(select) => Ok(QueryPlans { joined: context.plan(&select)?, with_subqueries: None }),
         None => Err(locate(error)),
     };
     let plan_typed = |query: Query, known: &[Option<FieldRef>]| {
-        let plan = context.plan_query(query, known)?;
-        let Some(session) = &names.session_parameters else { return Ok(plan) };
-        with_session_parameters(plan, session.clock)
+        let plans = context.plans_of(query, known)?;
+        let Some(session) = &names.session_parameters else { return Ok(plans) };
+        plans.try_map(|plan| with_session_parameters(plan, session.first))
     };
-    let plan = plan_typed(parsed.clone(), &known).or_else(without_rows)?;
-    let (plan, parameters) = match types(&plan, known)? {
-        (parameters, true) => (plan, parameters),
+    let plans = plan_typed(parsed.clone(), &known).or_else(without_rows)?;
+    let (mut plans, parameters) = match types(&plans.joined, known)? {
+        (parameters, true) => (plans, parameters),
         // Unresolved parameters default to text, as in PostgreSQL. Plan again, because other types may depend on them.
         (parameters, false) => {
             let known: Vec<_> = parameters.iter().cloned().map(Some).collect();
             (plan_typed(parsed, &known).map_err(locate)?, parameters)
         }
     };
-    let uses = names.uses();
-    let reads_clock = !context.is_immutable(&plan);
-    // A plan that has a volatile function is not immutable either. So only a plan that is not cached can have one of
-    // the calls with side effects, whose places are checked below.
-    let keep = !reads_clock && !uses.system && !uses.files;
-    if !keep {
-        refuse_misplaced_calls(&plan)?;
-        crate::plan::functions::sequences::refuse_nested_setval(&plan)?;
-    }
-    let is_volatile = !keep && calls_volatile_function(&plan)?;
-    let sets_config = !keep && check_calls(&plan)?;
-    let lock_columns = if keep { Vec::new() } else { lock_columns(&plan)? };
 
-    let (plan, schema) = match context.optimize(&plan) {
-        Ok(optimized) => {
-            let planned = context.collated_columns(&plan)?;
-            let schema = output::schema(&result_columns(&planned, optimized.schema().as_arrow()));
-            (optimized, output::with_type(schema, &int2_vectors, "int2vector"))
+    let calls = Calls::of(&plans.joined)?;
+    let mut reuse = calls.reuse(names);
+    let uses = names.uses();
+    // Only a volatile function can have side effects, and the places of such calls are checked here.
+    if calls.has_volatile {
+        refuse_misplaced_calls(&plans.joined)?;
+        crate::plan::functions::sequences::refuse_nested_setval(&plans.joined)?;
+    }
+    let sets_config = calls.has_volatile && check_calls(&plans.joined)?;
+    let lock_columns = if calls.has_volatile { lock_columns(&plans.joined)? } else { Vec::new() };
+
+    let compile = |optimized: &LogicalPlan, plans: &QueryPlans, clock: Option<DataType>| {
+        if !names.settings.fast_path() {
+            return Err(Refusal::Disabled);
         }
-        Err(error) => {
-            let plan = without_rows(error)?;
-            (context.optimize(&plan)?, output::schema(plan.schema().as_arrow()))
+        let nested = |parameter_count| context.nested(plans.with_subqueries.clone()?, parameter_count).ok();
+        let types = parameters.iter().map(|field| field.data_type().clone()).collect();
+        ShortPlan::compile(optimized, &nested, (types, clock), &context)
+    };
+    // A short plan can take `now()` as a parameter. A physical plan needs its value, to skip the rows of other times.
+    let with_open_clock = || {
+        let open = plans.clone().try_map(|plan| with_clock_parameter(plan, parameters.len())).ok()?;
+        let optimized = context.optimize(&open.joined).ok()?;
+        let clock = DataType::Timestamp(TimeUnit::Microsecond, Some(names.settings.time_zone().into()));
+        let short = compile(&optimized, &open, Some(clock)).ok()?;
+        Some((optimized, short))
+    };
+    let open_clock =
+        (calls.has_now && names.is_cached && !matches!(reuse, Reuse::Never)).then(with_open_clock).flatten();
+    let (plan, operators) = match open_clock {
+        Some((optimized, short)) => (optimized, Operators::AwaitingClock(plans.joined.clone(), Arc::new(short))),
+        None => {
+            if calls.has_now {
+                reuse = Reuse::Never;
+            }
+            let optimized = context.optimize(&plans.joined).or_else(|error| {
+                plans = without_rows(error)?;
+                context.optimize(&plans.joined)
+            })?;
+            let short = compile(&optimized, &plans, None).map(Arc::new);
+            (optimized.clone(), Operators::Optimized(optimized, short))
         }
     };
-    let short = names.settings.fast_path().then(|| ShortPlan::compile(&plan, &parameters, &context)).flatten();
+
+    let planned = context.collated_columns(&plans.joined)?;
+    let schema = output::schema(&result_columns(&planned, plan.schema().as_arrow()));
+    let schema = output::with_type(schema, &int2_vectors, "int2vector");
     let captured = CapturedInputs::of(&uses.definitions, &names.definitions);
     let policies = AppliedPolicies::of(names, &roles);
     let definitions = Arc::clone(&names.definitions);
@@ -263,7 +305,7 @@ pub(crate) fn plan(
     let columns_of_views = CapturedColumns::read_by(expanded, &definitions);
     let changed_columns = ChangedColumns::read_by(&plan, &definitions)?;
     Ok(Planned {
-        operators: UncheckedPlan::new(plan, short, names.policy_context.is_inspected),
+        operators: UncheckedPlan::new(operators, names.policy_context.is_inspected),
         schema,
         parameters,
         topics: Arc::new(PlanTopics::of(&uses, &definitions)),
@@ -273,9 +315,9 @@ pub(crate) fn plan(
         policies,
         columns_of_views,
         changed_columns,
-        keep,
-        reads_clock,
-        is_volatile,
+        reuse,
+        reads_clock: !calls.are_immutable(),
+        is_volatile: calls.has_volatile,
         sets_config,
         lock_columns,
         lacks_frame_offsets: !frame_parameters.is_empty(),
@@ -286,12 +328,7 @@ pub(crate) fn plan(
 
 /// Whether `plan` or one of its subqueries calls a function that can return another value at each call.
 pub(crate) fn calls_volatile_function(plan: &LogicalPlan) -> Result<bool, SqlError> {
-    let mut is_volatile = false;
-    let visited = visit_plan_expressions(plan, &mut |_, part| {
-        is_volatile |= part.is_volatile_node();
-        Ok(TreeNodeRecursion::Continue)
-    });
-    visited.map(|_| is_volatile).map_err(to_sql_error)
+    Ok(Calls::of(plan)?.has_volatile)
 }
 
 /// The parameter types known before planning, from the client and from casts.

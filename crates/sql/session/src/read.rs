@@ -13,7 +13,7 @@
 //! 2. It checks the rights and the row policies again (`plan/checked.rs`). This must follow the wait, because a right
 //!    can be revoked during it.
 //! 3. It *pins* the cut, so that the inputs keep their later changes, and stores it in [`ReadAt`] for the scans.
-//! 4. It tries the short plan, which reads a few rows by key and gives the result at once (`scan/short_plan.rs`).
+//! 4. It tries the short plan, which reads a few rows and gives the result at once (`scan/short_plan.rs`).
 //!    Otherwise it fills in the parameters, applies the rewrites of the modules here, and builds DataFusion's physical
 //!    plan.
 //! 5. If an input had already skipped the cut, it starts again with a later one. If `AS OF` or the transaction has
@@ -30,6 +30,7 @@ pub(crate) mod interruptible_plan;
 pub(crate) mod needed_rows;
 pub(crate) mod omitted_records;
 pub(crate) mod scan_order;
+pub(crate) mod short_parts;
 pub(crate) mod skip_errors;
 pub(crate) mod slow_input;
 pub(crate) mod view_progress;
@@ -37,7 +38,6 @@ pub(crate) mod view_progress;
 use std::sync::Arc;
 use std::time::Duration;
 
-use datafusion::arrow::array::RecordBatch;
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
@@ -58,16 +58,16 @@ use self::index_join::with_index_joins;
 use self::interruptible_plan::interruptible;
 use self::needed_rows::with_needed_rows_at;
 use self::scan_order::with_ordered_scans;
+use self::short_parts::with_short_parts;
 use self::slow_input::UnfinishedWait;
 use crate::authorize::privileges::Privileges;
-use crate::context::output;
 use crate::context::read_at::{ReadAt, ReadRules};
 use crate::context::requested_position::RequestedPosition;
 use crate::context::settings::Settings;
-use crate::plan::checked::CheckedPlan;
+use crate::plan::checked::{CheckedPlan, Operators};
 use crate::plan::{Planned, bind};
-use crate::scan::index_scan::with_ordered_limits;
 use crate::scan::scan_error::{NOT_YET, PASSED};
+use crate::scan::short_plan::{Reading, ShortRows};
 
 /// An input can also become readable without a step, for example when it has applied an erasure.
 const STEP_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -87,6 +87,8 @@ pub(crate) struct Reader<'a> {
     /// Whether the client has chosen that position with AS OF.
     pub reads_history: bool,
     pub reads: &'a SessionReads,
+    /// The value of `now()`, unless that is the time of the statement.
+    pub now_ms: Option<i64>,
     /// Set if the statement may read at an earlier LSN while its inputs process changes of a source (`earlier_lsn`). It
     /// never reads before this LSN.
     pub earliest: Option<Lsn>,
@@ -95,7 +97,7 @@ pub(crate) struct Reader<'a> {
 /// A query that is ready at its position: either its rows, or a physical plan that will produce them.
 pub(crate) enum Positioned {
     /// The result of a short plan.
-    Found(RecordBatch),
+    Found(ShortRows),
     /// An index join looks up rows while it runs, so the plan keeps the pins.
     Plan(Arc<dyn ExecutionPlan>, Pins),
 }
@@ -264,22 +266,33 @@ impl Reader<'_> {
         parameters: &[ScalarValue],
         pins: &Pins,
     ) -> Result<Positioned, SqlError> {
-        if let Some(short) = checked.short {
-            let rows = match self.at.is_writing() {
-                true => Box::pin(short.rows_with_writes(&self.privileges.shared, self.at, parameters)).await,
-                false => short.stored_rows(checked.lsn, parameters),
-            };
-            if let Some(rows) = rows {
-                // EXPLAIN does not use shared plans.
-                self.context.inspect(|_| short.note_indexes(self.at));
-                return Ok(Positioned::Found(rows));
-            }
-        }
-
-        let Some((plan, context)) = checked.plan.zip(self.context) else {
-            return Err(SqlError::unsupported("a shared plan cannot run this query"));
+        let sends_reports = self.context.is_some();
+        let reading = Reading {
+            shared: &self.privileges.shared,
+            at: self.at,
+            lsn: checked.lsn,
+            now_ms: self.now_ms,
+            sends_reports,
         };
-        let bound = bind(planned, plan, parameters)?;
+        let outcome = match checked.operators.short() {
+            Ok(short) => short.rows(reading, parameters).await,
+            Err(refusal) => Err(refusal.clone()),
+        };
+        let refusal = match outcome {
+            Ok(rows) => return Ok(Positioned::Found(rows)),
+            Err(refusal) => refusal,
+        };
+        self.at.clear_explanation();
+        self.at.note_read(|| format!("Physical plan, because {refusal}"));
+
+        let (bound, context) = match (checked.operators, self.context) {
+            (Operators::Optimized(plan, _), Some(context)) => (bind(planned, plan, parameters)?, context),
+            (Operators::AwaitingClock(plan, _), Some(context)) => {
+                let timed = self.now_ms.map_or_else(|| context.clone(), |now_ms| context.with_now(now_ms));
+                (bind(planned, &timed.optimize(plan)?, parameters)?, context)
+            }
+            _ => return Err(SqlError::unsupported("a shared plan cannot run this query")),
+        };
         // `replays` is set if the query reads records, and not only stored rows.
         let bound = if planned.uses.replays { with_ordered_scans(bound)? } else { bound };
         // Whether the records of an append-only table are valid is known only when they are read.
@@ -290,7 +303,11 @@ impl Reader<'_> {
             if has_failures { Box::pin(with_needed_rows_at(bound, context, checked.lsn)).await? } else { bound };
         let plan = match self.settings.skips_errors() {
             true => skip_errors::rewrite(bound, context, self.at.notices.clone())?,
-            false => Box::pin(with_index_joins(with_ordered_limits(bound, context.state())?, context)).await?,
+            false if !self.settings.fast_path() => Box::pin(with_index_joins(bound, context)).await?,
+            false => {
+                let plan = Box::pin(with_short_parts(bound, context, reading)).await?;
+                Box::pin(with_index_joins(plan, context)).await?
+            }
         };
         Ok(Positioned::Plan(context.physical(&plan).await?, pins.clone()))
     }
@@ -312,7 +329,7 @@ impl Positioned {
     /// Starts the query.
     pub fn rows(self, context: &QueryContext) -> Result<SendableRecordBatchStream, SqlError> {
         match self {
-            Self::Found(rows) => Ok(output::one(rows).1),
+            Self::Found(rows) => Ok(rows.into_stream()),
             Self::Plan(physical, pins) => {
                 let rows = execute_stream(interruptible(physical)?, context.task()).map_err(to_sql_error)?;
                 let schema = rows.schema();
@@ -325,17 +342,17 @@ impl Positioned {
     }
 }
 
-/// Asks the stored tables to keep `lsn` readable, and waits for those that the short plan reads. A table that is behind
+/// Asks the stored tables to keep `lsn` readable, and waits for them if the plan is short. A table that is behind
 /// can process many entries at once. The scans wait one after another, so the second table could otherwise skip `lsn`.
 async fn prepare_tables(planned: &Planned, at: &ReadAt, lsn: Lsn) {
     if planned.uses.tables.len() > 1 {
         planned.uses.tables.iter().for_each(|table| table.stop_at(lsn));
     }
     // A session that writes finds keys without waiting for the stored rows.
-    if at.is_writing() {
+    if at.is_writing() || !planned.operators.is_short() {
         return;
     }
-    for table in planned.operators.short_tables() {
+    for table in &planned.uses.tables {
         // If this fails, the scan reports the reason.
         let _ = table.reach_rows(lsn).await;
     }

@@ -4,16 +4,17 @@
 //!
 //! - `relations` has the providers. They use `table_scan`, `stored_scan`, `removed_rows` and `row_versions`.
 //! - `index_scan` and `table_lookup` read a few rows by a key or an index.
-//! - `short_plan` runs a whole plan whose scans all do that. It uses `row_steps`, `computed` and `join_sides`.
+//! - `described_rows` has the catalogs that can be cached.
+//! - `short_plan` runs a whole plan of few rows. It uses `computed` and `join_sides`.
 //! - `scan_error` and `as_of_removed_records` report a position that cannot be read.
 
 pub(crate) mod as_of_removed_records;
 pub(crate) mod computed;
+pub(crate) mod described_rows;
 pub(crate) mod index_scan;
 pub(crate) mod join_sides;
 pub(crate) mod relations;
 pub(crate) mod removed_rows;
-pub(crate) mod row_steps;
 pub(crate) mod row_versions;
 pub(crate) mod scan_error;
 pub(crate) mod short_plan;

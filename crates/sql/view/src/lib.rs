@@ -68,7 +68,7 @@ pub use read::cost::CostPart;
 pub use read::delay::Delay;
 pub use read::handle::{TemporaryView, ViewHandle};
 pub use read::held_bytes::HeldBytes;
-pub use read::index_range::{FirstRows, KeyRange};
+pub use read::index_range::{FirstRows, KeyRange, RangeRows};
 pub use read::inputs::ViewInputs;
 pub use read::pins::Pins;
 pub use read::row_versions::RowVersions;

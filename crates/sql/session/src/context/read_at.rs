@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use crate::context::advisory_locks::LockCall;
 use crate::context::engine_context::EngineContext;
 use crate::context::notices::Notices;
+use crate::context::settings::Settings;
 use crate::context::temporary::Temporary;
 use crate::context::written_rows::WrittenRows;
 
@@ -39,8 +40,10 @@ pub(crate) struct ReadAt {
     /// The relations whose scans were planned since the position was set.
     pub scanned: Mutex<Vec<Arc<Relation>>>,
     pub notices: Notices,
-    /// For EXPLAIN: the keys and indexes that those scans have used.
-    pub indexes: Mutex<Vec<String>>,
+    /// Set during EXPLAIN: how those scans have read their relations.
+    pub explanation: Mutex<Option<Vec<String>>>,
+    /// The settings with which the last plan was made. The functions of a session outlive a change of some of them.
+    pub settings: Mutex<Option<Arc<Settings>>>,
     /// If the statement has stopped waiting for its position: the relations that it waited for, and for how long.
     pub awaited: Mutex<Option<(Vec<ViewHandle>, Duration)>>,
     /// The rows that the open transaction has written.
@@ -103,26 +106,37 @@ impl ReadAt {
         *self.position.lock() = Some((cut, rules));
         self.reports.lock().clear();
         self.scanned.lock().clear();
-        self.indexes.lock().clear();
+        self.clear_explanation();
     }
 
     /// Records for EXPLAIN which index a scan has used. Without `index`, the scan has used the whole key of the
     /// relation.
     pub fn note_index(&self, relation: &ViewHandle, index: Option<&IndexKey>) {
-        let schema = relation.schema();
-        let key = relation.key().unwrap_or_default();
-        let note = match index.filter(|index| !index.has_columns(&key)) {
-            Some(index) => format!("Index scan on {} ({})", relation.name(), index.list()),
-            None => {
-                let names = Vec::from_iter(key.iter().map(|column| schema.field(*column).name().as_str()));
-                format!("Key scan on {} ({})", relation.name(), names.join(", "))
+        self.note_read(|| {
+            let schema = relation.schema();
+            let key = relation.key().unwrap_or_default();
+            match index.filter(|index| !index.has_columns(&key)) {
+                Some(index) => format!("Index scan on {} ({})", relation.name(), index.list()),
+                None => {
+                    let names = Vec::from_iter(key.iter().map(|column| schema.field(*column).name().as_str()));
+                    format!("Key scan on {} ({})", relation.name(), names.join(", "))
+                }
             }
-        };
+        });
+    }
 
-        let mut notes = self.indexes.lock();
-        if !notes.contains(&note) {
-            notes.push(note);
+    /// Adds a line to the output of EXPLAIN, if that is running.
+    pub fn note_read(&self, line: impl FnOnce() -> String) {
+        if let Some(lines) = &mut *self.explanation.lock() {
+            let line = line();
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
         }
+    }
+
+    pub fn clear_explanation(&self) {
+        self.explanation.lock().iter_mut().for_each(Vec::clear);
     }
 
     /// The report that the statement's scans of `relation` share.

@@ -11,6 +11,7 @@ mod time_zone;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use daybook_command::Stage;
@@ -232,10 +233,19 @@ const ROWS: &[Row] = &[
 pub(crate) struct Settings {
     values: Values,
     /// The values that RESET restores.
-    initial: Values,
+    initial: Arc<Values>,
     last_reported: BTreeMap<&'static str, String>,
     /// Whether there may be changes not yet reported to the client.
     has_unreported: bool,
+}
+
+/// Which plans a change of the settings makes invalid.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AffectedPlans {
+    None,
+    /// Those that have the value of a setting of the application as a constant.
+    WithSettings,
+    All,
 }
 
 /// The settings of a session that differ from the defaults, without the claims of its JWT.
@@ -256,11 +266,16 @@ impl Settings {
         initial.insert("application_name".into(), application.to_owned());
         initial.insert("session_authorization".into(), user.to_owned());
         initial.insert("daybook.wait_ms".into(), wait.as_millis().to_string());
-        Self { values: initial.clone(), initial, last_reported: BTreeMap::new(), has_unreported: true }
+        Self {
+            values: initial.clone(),
+            initial: Arc::new(initial),
+            last_reported: BTreeMap::new(),
+            has_unreported: true,
+        }
     }
 
     pub fn with_log_min_duration(mut self, duration: Option<Duration>) -> Self {
-        for values in [&mut self.values, &mut self.initial] {
+        for values in [&mut self.values, Arc::make_mut(&mut self.initial)] {
             values.extend(duration.map(|duration| (Cow::from(LOG_MIN_DURATION), duration.as_millis().to_string())));
         }
         self
@@ -268,7 +283,7 @@ impl Settings {
 
     /// Adds the claims of the client's JWT as the setting `request.jwt.claims`. `claims` is a JSON object.
     pub fn with_claims(mut self, claims: Option<&str>) -> Self {
-        for values in [&mut self.values, &mut self.initial] {
+        for values in [&mut self.values, Arc::make_mut(&mut self.initial)] {
             values.extend(claims.map(|claims| (CLAIMS.into(), claims.to_owned())));
         }
         self
@@ -339,7 +354,7 @@ impl Settings {
     }
 
     pub fn set_standby(&mut self, is_standby: bool) {
-        for values in [&mut self.values, &mut self.initial] {
+        for values in [&mut self.values, Arc::make_mut(&mut self.initial)] {
             values.insert("in_hot_standby".into(), on_or_off(is_standby));
         }
         self.has_unreported = true;
@@ -358,6 +373,11 @@ impl Settings {
         shown
     }
 
+    /// The value of [`Self::showing_read_only`].
+    pub fn shows_read_only(&self) -> bool {
+        self.values.get(TRANSACTION_READ_ONLY).is_some_and(|value| value == "on")
+    }
+
     /// Reports the timeout that applies after the limit of the user.
     pub fn showing_timeout(mut self, timeout: Option<Duration>) -> Self {
         self.values.insert("statement_timeout".into(), timeout.unwrap_or_default().as_millis().to_string());
@@ -365,11 +385,11 @@ impl Settings {
     }
 
     pub fn keep_as_initial(&mut self) {
-        self.initial = self.values.clone();
+        self.initial = Arc::new(self.values.clone());
     }
 
     pub fn reset_all(&mut self) {
-        self.values = self.initial.clone();
+        self.values = Values::clone(&self.initial);
         self.has_unreported = true;
     }
 
@@ -379,19 +399,20 @@ impl Settings {
         self.has_unreported = true;
     }
 
-    /// Whether only the token differs. It changes with every client write and is not part of any plan.
-    pub fn has_same_plans(&self, other: &Self) -> bool {
-        self.values.len() == other.values.len()
-            && self.values.iter().all(|(name, value)| name == "daybook.token" || other.values.get(name) == Some(value))
+    /// The token changes with every write of a client, and is not part of any plan.
+    pub fn affected_plans(&self, other: &Self) -> AffectedPlans {
+        let changed = self.values.iter().filter(|(name, value)| other.values.get(*name) != Some(value));
+        let added = other.values.keys().filter(|name| !self.values.contains_key(*name));
+        let affected = changed.map(|(name, _)| name).chain(added).map(|name| match name.split_once('.') {
+            Some(("daybook", "token")) => AffectedPlans::None,
+            None | Some(("daybook", _)) => AffectedPlans::All,
+            Some(_) => AffectedPlans::WithSettings,
+        });
+        affected.max().unwrap_or(AffectedPlans::None)
     }
 
     pub fn get(&self, name: &str) -> Result<&str, SqlError> {
         self.values.get(&key_of(name)?).map(String::as_str).ok_or_else(|| unknown(name))
-    }
-
-    /// The value of every setting, including those of the application, by its name in lower case.
-    pub fn by_name(&self) -> BTreeMap<String, String> {
-        self.values.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect()
     }
 
     /// The display name, value and description of every setting of the server.

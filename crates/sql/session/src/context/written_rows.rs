@@ -49,8 +49,8 @@ pub(crate) struct WrittenRows {
 pub(crate) struct Scope(Arc<ReadAt>);
 
 #[derive(Debug)]
-struct WrittenScan {
-    name: String,
+pub(crate) struct WrittenScan {
+    pub name: String,
     schema: SchemaRef,
     at: Arc<ReadAt>,
 }
@@ -74,6 +74,16 @@ pub(crate) fn refuse_unfit_columns(
         Some(column) => Err(unfit_error(&UnfitColumn::at(&table.definition, *column).reason)),
         None => Ok(()),
     }
+}
+
+/// All columns of the relation `name`. Fails if one of the `read` columns can have a placeholder.
+pub(crate) fn written_rows(at: &ReadAt, name: &str, read: Option<&[usize]>) -> Result<RecordBatch> {
+    if let Some(written) = at.written.lock().as_ref().filter(|_| name == "existing") {
+        let is_read = |column: usize| read.is_none_or(|columns| columns.contains(&column));
+        refuse_unfit_columns(&written.table, &written.unfit_columns, is_read)
+            .map_err(|error| DataFusionError::External(Box::new(error)))?;
+    }
+    rows(at, name).ok_or_else(|| internal_datafusion_err!("the write has ended"))
 }
 
 fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
@@ -135,13 +145,7 @@ impl TableProvider for WrittenScan {
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        if let Some(written) = self.at.written.lock().as_ref().filter(|_| self.name == "existing") {
-            let is_read = |column: usize| projection.is_none_or(|columns| columns.contains(&column));
-            refuse_unfit_columns(&written.table, &written.unfit_columns, is_read)
-                .map_err(|error| DataFusionError::External(Box::new(error)))?;
-        }
-
-        let rows = rows(&self.at, &self.name).ok_or_else(|| internal_datafusion_err!("the write has ended"))?;
+        let rows = written_rows(&self.at, &self.name, projection)?;
         Ok(MemorySourceConfig::try_new_exec(&[vec![rows]], self.schema(), projection.map(<[usize]>::to_vec))?)
     }
 }

@@ -28,6 +28,8 @@ use crate::plan::row_locks::plan_with_locks;
 use crate::read::Positioned;
 use crate::read::interruptible_plan::{interruptible, without_checks};
 
+const SHORT_PLAN: &str = "Short plan, because the query needs only a few rows";
+
 pub(crate) async fn explain(
     session: &mut SessionState,
     analyze: bool,
@@ -65,8 +67,7 @@ pub(crate) async fn explain(
 
 /// Plans the query and chooses its position in the log, as its execution would. With `daybook.token = 'sources'`,
 /// `ANALYZE` first waits for the changes of the captured databases. If another member of the cluster has the inputs,
-/// that one explains the query. `Positioned::Found` means that a lookup by key has already returned the rows, without a
-/// physical plan.
+/// that one explains the query. `Positioned::Found` means that a short plan has already found the rows.
 async fn explain_query(
     session: &mut SessionState,
     analyze: bool,
@@ -96,8 +97,12 @@ async fn explain_query(
         text.extend(planned.operators.description().lines().map(str::to_owned));
     }
     let started = std::time::Instant::now();
-    let (rows, shown) = match position_query(session, &context, &planned, parameters, wanted, None).await? {
-        Positioned::Found(rows) => (rows.num_rows(), "KeyLookup".to_owned()),
+    *session.at.explanation.lock() = Some(Vec::new());
+    let positioned = position_query(session, &context, &planned, parameters, wanted, None).await;
+    let reads = session.at.explanation.lock().take();
+    let (rows, shown) = match positioned? {
+        Positioned::Found(rows) if analyze => (rows.finish().map_err(to_sql_error)?.num_rows(), SHORT_PLAN.to_owned()),
+        Positioned::Found(_) => (0, SHORT_PLAN.to_owned()),
         Positioned::Plan(physical, _pins) if analyze => {
             let physical = interruptible(physical)?;
             let rows = execute_stream(Arc::clone(&physical), context.task())
@@ -110,7 +115,7 @@ async fn explain_query(
         Positioned::Plan(physical, _) => (0, DisplayableExecutionPlan::new(&*physical).indent(verbose).to_string()),
     };
     text.extend(shown.lines().map(str::to_owned));
-    text.append(&mut session.at.indexes.lock());
+    text.extend(reads.into_iter().flatten());
     if analyze {
         text.push(format!("{rows} rows in {:.3} ms", started.elapsed().as_secs_f64() * 1000.0));
     }

@@ -6,7 +6,7 @@
 //!    policies still apply.
 //! 2. [`requested_position`] derives from `AS OF`, the token and the settings where the query wants to read.
 //! 3. If this member does not store one of the inputs, the query is sent to a member that does (`forward.rs`).
-//! 4. If the plan is *short*, which means that it reads a few rows by keys, and its inputs are up to date, it runs at
+//! 4. If the plan is *short*, which means that it reads a few rows, and its inputs are up to date, it runs at
 //!    once.
 //! 5. Otherwise `read.rs` waits for a position, and prepares the plan there.
 //!
@@ -24,46 +24,43 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{DataType as SqlType, TimezoneInfo};
 use daybook_files::FileExport;
 use daybook_handle::PastPosition;
 use daybook_query::{AsOf, QueryContext, SqlError, build, parse_expression, to_sql_error};
 use daybook_statement::query::types_of;
-use daybook_statement::{CopyOut, Kind, Modes, QueryStatement};
+use daybook_statement::{CopyOut, Kind, QueryStatement};
 use daybook_text::sqlstate;
 use daybook_types::{Lsn, TimestampMs};
 use daybook_view::ViewHandle;
 use futures::TryStreamExt;
 
-use super::advisory_locks::make_calls;
 use super::own_changes::with_own_changes;
 use super::placement::has_moved_input;
-use super::setting::{change_setting, end_settings};
+use super::recorded_calls::Recording;
 use crate::context::engine_context::EngineContext;
 use crate::context::members::message::Purpose;
 use crate::context::output::{self, Rows};
-use crate::context::read_at::{ReadAt, SettingChange};
+use crate::context::read_at::ReadAt;
 use crate::context::requested_position::RequestedPosition;
 use crate::context::settings::Settings;
 use crate::context::statement_timeout::limit_planning;
-use crate::context::transaction_state::TransactionState;
-use crate::execute::answer::{Answer, RowsTag};
+use crate::execute::answer::Answer;
 use crate::execute::forward::{RemoteStatement, forward_query, remote_inputs};
 use crate::execute::session_state::SessionState;
 use crate::execute::source::wait::{has_sources_token, wait_for_inputs};
-use crate::execute::transaction::lifecycle::{begin_implicit, discard_work};
 use crate::execute::write::lock_rows::locked_rows;
 use crate::plan::frame_offsets::with_frame_offsets;
+use crate::plan::reuse::Reuse;
 use crate::plan::row_locks::plan_with_locks;
 use crate::plan::{Planned, plan};
 use crate::read::choose_read_lsn::{SOURCES_TOKEN, last_common, nearest, token_lsn};
 use crate::read::incomplete_inputs::Completeness;
 use crate::read::{GONE, Positioned, Reader, omitted_records};
 use crate::scan::as_of_removed_records::PastRead;
+use crate::scan::short_plan::{Reading, ShortRows};
 
 /// How often a query is planned again, because a view or a policy has changed while it waited for its position.
 const REPLANS_MAX: usize = 3;
@@ -96,47 +93,9 @@ pub(super) async fn select_planned(
         planned = planned_for_client(session, kind, query, parameters).await?;
     }
 
-    if !planned.sets_config && planned.lock_columns.is_empty() {
-        let (_, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
-        return Ok(Answer::Rows { schema, rows, tag: RowsTag::Select });
-    }
-
-    // The query runs to its end now, so that its effects do not depend on how many rows the client fetches.
-    *session.at.setting_changes.lock() = Some(Vec::new());
-    *session.at.lock_calls.lock() = (!planned.lock_columns.is_empty()).then(Vec::new);
-    // `set_config` and the functions for advisory locks only record their calls in the two lists above. The calls take
-    // effect after the query has ended.
-    let had_snapshot = session.transaction.snapshot.is_some();
-    let (planned, (schema, rows)) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
-    let mut batches: Vec<_> = rows.try_collect().await.map_err(to_sql_error)?;
-    apply_setting_changes(session)?;
-
-    if !planned.lock_columns.is_empty() {
-        batches = vec![Box::pin(make_calls(session, &planned.lock_columns, &batches, had_snapshot)).await?];
-    }
-
-    let rows = RecordBatchStreamAdapter::new(Arc::clone(&schema), futures::stream::iter(batches.into_iter().map(Ok)));
-    Ok(Answer::Rows { schema, rows: Box::pin(rows), tag: RowsTag::Select })
-}
-
-/// Applies the changes that the calls of `set_config` have recorded: all of them, or none.
-fn apply_setting_changes(session: &mut SessionState) -> Result<(), SqlError> {
-    let changes = session.at.setting_changes.lock().take().unwrap_or_default();
-    let is_own_transaction = session.transaction.state == TransactionState::Idle;
-    if is_own_transaction {
-        begin_implicit(&session.settings, &mut session.transaction, Modes::default());
-        session.transaction.has_run_query = true;
-    }
-
-    for SettingChange { name, value, is_local } in changes {
-        change_setting(session, &name, value.as_deref(), is_local)?;
-    }
-
-    if is_own_transaction {
-        discard_work(session);
-        end_settings(session, true);
-    }
-    Ok(())
+    let recording = Recording::begin(session, &planned);
+    let (planned, rows) = rows_of_plan(session, planned, kind, query, parameters, Purpose::Read).await?;
+    recording.answer(session, &planned, rows).await
 }
 
 pub(crate) async fn copy(
@@ -173,14 +132,17 @@ pub(crate) fn plan_query(
         && planned.policies.are_current(&session.privileges.identity, &definitions)
         && session.privileges.first_denied(&planned.uses.open_inputs).is_none()
         && !has_moved_input(&session.shared, &planned.uses)
+        && planned.reuse.allows(&session.shared, &definitions, session.shows_read_only())
     {
         session.privileges.authorize_reads(&planned.uses.reads)?;
         return Ok(planned);
     }
     let context = session.statement_context();
-    let names = Arc::new(session.names());
+    let mut names = session.names();
+    names.is_cached = true;
+    let names = Arc::new(names);
     let planned = Arc::new(plan_with_locks(&context, &names, query, given)?);
-    if planned.keep {
+    if !matches!(planned.reuse, Reuse::Never) {
         session.plans.put(kind, given, &names.definitions, &planned);
     }
     Ok(planned)
@@ -290,7 +252,7 @@ pub(super) async fn unlocked_rows(
                 && let Some(rows) = short_rows_now(session, &planned, parameters, lsn)
             {
                 report_rejected(session, &planned);
-                return Ok((planned, output::one(rows)));
+                return Ok((planned, rows));
             }
             match Box::pin(rows_at(session, wanted, earliest, Arc::clone(&planned), kind, query, parameters)).await {
                 // An input can have moved while the query waited for its position.
@@ -451,7 +413,8 @@ pub(super) fn current_lsn(session: &SessionState, planned: &Planned, wanted: Req
 
     // These are the materialized views and the tables with a key, which follow the log in the background.
     let inputs = planned.uses.stored();
-    let lowest = inputs.clone().map(ViewHandle::latest).min()?;
+    let without_inputs = || (!planned.uses.needs_position()).then(|| session.shared.shard.applied());
+    let lowest = inputs.clone().map(ViewHandle::latest).min().or_else(without_inputs)?;
     // An input can apply several entries at once, and so can have skipped the LSN of another input.
     let lsn = if inputs.clone().count() > 1 { last_common(inputs, lowest)? } else { lowest };
     let is_wanted = match wanted {
@@ -468,16 +431,27 @@ pub(super) fn short_rows_now(
     planned: &Planned,
     parameters: &[ScalarValue],
     lsn: Lsn,
-) -> Option<RecordBatch> {
-    let short = planned.check(&session.privileges, &session.at, lsn, false).ok()?.short?;
+) -> Option<Rows> {
+    let short = planned.check(&session.privileges, &session.at, lsn, false).ok()?.operators.short().ok()?;
     if !matches!(completeness(session, planned).awaited_at(lsn, false), Ok(None)) {
         return None;
     }
 
-    let rows = output::convert(&planned.schema, &short.stored_rows(lsn, parameters)?).ok()?;
+    let reading =
+        Reading { shared: &session.shared, at: &session.at, lsn, now_ms: session.now_ms(), sends_reports: false };
+    let rows = client_rows(session, planned, short.rows_now(reading, parameters).ok()?)?;
     session.last_lsn = Some(lsn);
     session.reads.note(planned, lsn);
     Some(rows)
+}
+
+/// The result of a short plan as the client gets it.
+pub(super) fn client_rows(session: &SessionState, planned: &Planned, found: ShortRows) -> Option<Rows> {
+    if let Some(rows) = found.without_effects() {
+        return output::convert(&planned.schema, rows).ok().map(output::one);
+    }
+    let rows = session.privileges.redact_rows(found.into_stream(), &planned.uses.view_inputs);
+    Some((Arc::clone(&planned.schema), output::rows(&planned.schema, rows, session.statement_timeout())))
 }
 
 pub(super) fn completeness<'a>(session: &'a SessionState, planned: &'a Planned) -> Completeness<'a> {
@@ -556,6 +530,7 @@ fn reader<'a>(session: &'a SessionState, context: Option<&'a QueryContext>) -> R
         snapshot: transaction.snapshot.as_ref(),
         reads_history: transaction.reads_history,
         reads: &session.reads,
+        now_ms: session.now_ms(),
         earliest: None,
     }
 }

@@ -136,11 +136,7 @@ impl SessionState {
     /// The planning context with the timeout of a statement, and the time of its transaction.
     pub fn statement_context(&mut self) -> QueryContext {
         let context = self.context().with_timeout(self.statement_timeout());
-        self.transaction
-            .now_ms
-            .or_else(daybook_world::time_of_test_ms)
-            .map(|now_ms| context.with_now(now_ms))
-            .unwrap_or(context)
+        self.now_ms().map(|now_ms| context.with_now(now_ms)).unwrap_or(context)
     }
 
     /// Gives the session the rights of its setting `role`, which a rollback can also change.
@@ -151,9 +147,17 @@ impl SessionState {
 
     /// The settings as SHOW and queries see them.
     pub fn shown_settings(&self) -> Settings {
-        self.settings
-            .showing_read_only(self.is_read_only() || self.settings.is_standby())
-            .showing_timeout(self.statement_timeout())
+        self.settings.showing_read_only(self.shows_read_only()).showing_timeout(self.statement_timeout())
+    }
+
+    /// The value of the setting `transaction_read_only`.
+    pub fn shows_read_only(&self) -> bool {
+        self.is_read_only() || self.settings.is_standby()
+    }
+
+    /// The value of `now()`, unless that is the time of the statement.
+    pub fn now_ms(&self) -> Option<i64> {
+        self.transaction.now_ms.or_else(daybook_world::time_of_test_ms)
     }
 
     /// Whether the next statement would run in a read-only transaction.
@@ -202,7 +206,9 @@ impl SessionState {
         let definitions = self.definitions();
         *self.at.cursors.lock() = self.cursors.declarations();
         let settings = Arc::new(self.shown_settings());
+        *self.at.settings.lock() = Some(Arc::clone(&settings));
         let mut names = SessionNames::new(self.privileges.clone(), definitions, Arc::clone(&self.at), settings);
+        names.catalog_cache = Arc::downgrade(&self.plans.catalogs);
         names.is_implicit = self.transaction.is_implicit;
         names
     }
@@ -210,7 +216,6 @@ impl SessionState {
     /// Applies changed settings to the rights, the plans and `pg_stat_activity`.
     pub fn settings_changed(&mut self) {
         self.follow_role();
-        self.plans.context = None;
         self.plans.clear();
         self.client.backend.set_application(self.settings.get("application_name").unwrap_or_default());
     }

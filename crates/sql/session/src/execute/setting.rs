@@ -18,7 +18,7 @@ use crate::context::client_connection::ClientConnection;
 use crate::context::define_error::permission_denied;
 use crate::context::engine_context::EngineContext;
 use crate::context::output;
-use crate::context::settings::{Settings, TRANSACTION_READ_ONLY};
+use crate::context::settings::{AffectedPlans, Settings, TRANSACTION_READ_ONLY};
 use crate::context::transaction_state::TransactionState;
 use crate::execute::answer::{Answer, RowsTag, done};
 use crate::execute::open_transaction::SettingsAtEnd;
@@ -144,10 +144,12 @@ pub(crate) fn end_settings(session: &mut SessionState, is_committed: bool) {
 }
 
 pub(super) fn adopt_settings(session: &mut SessionState, settings: Settings) {
-    let keeps_plans = session.settings.has_same_plans(&settings);
+    let affected = session.settings.affected_plans(&settings);
     session.settings.take_values_of(settings);
-    if !keeps_plans {
-        session.settings_changed();
+    match affected {
+        AffectedPlans::None => {}
+        AffectedPlans::WithSettings => session.plans.forget_settings(),
+        AffectedPlans::All => session.settings_changed(),
     }
 }
 

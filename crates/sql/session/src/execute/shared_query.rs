@@ -7,7 +7,7 @@
 //! If that plan is missing or gives no result, the query continues as it is written. So every error that depends on the
 //! text, on a value or on a right comes from the session's own plan.
 //!
-//! Only *short* plans are shared: those that read a few rows by keys or indexes, and need no physical plan of
+//! Only *short* plans are shared: those that read a few rows, and need no physical plan of
 //! DataFusion. `shaped.written()` parses the query as the client has written it, which a known shape otherwise avoids.
 //!
 //! A `Planned` (`plan.rs`) is an optimized plan, and its `uses` lists its inputs. `given` are the parameter types that
@@ -17,7 +17,6 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
@@ -26,17 +25,19 @@ use daybook_statement::query::types_of;
 use daybook_statement::{Kind, QueryStatement, Shape, ShapedQuery, Statement};
 use daybook_text::sqlstate;
 
-use super::answer::{Answer, Described, RowsTag};
+use super::answer::{Answer, Described};
 use super::query::{
-    begin_read, current_lsn, plan_query, planned_for_client, position_with, report_rejected, requested_position,
-    select_planned, short_rows_now,
+    begin_read, client_rows, current_lsn, plan_query, planned_for_client, position_with, report_rejected,
+    requested_position, select_planned, short_rows_now,
 };
+use super::recorded_calls::Recording;
 use super::session_state::SessionState;
 use super::source::wait::has_sources_token;
 use crate::context::members::message::Purpose;
-use crate::context::output::{self, Rows};
+use crate::context::output::Rows;
 use crate::context::statement_timeout::limit_planning;
 use crate::plan::Planned;
+use crate::plan::reuse::Reuse;
 use crate::plan::shared_plan::{PlanRequest, SharedPlan};
 use crate::plan::shared_plans::Found;
 use crate::read::Positioned;
@@ -53,7 +54,9 @@ struct Candidate<'a> {
 pub(crate) fn parse(session: &SessionState, text: &str) -> Result<Vec<Statement>, SqlError> {
     let shape = session.settings.fast_path().then(|| Shape::of(text)).flatten();
     match shape {
-        Some(shape) if session.shared_plans.knows(&shape) => Ok(vec![Statement::of_known_shape(text, shape)]),
+        Some(shape) if session.shared_plans.knows(&shape) || session.plans.shaped.knows(&shape) => {
+            Ok(vec![Statement::of_known_shape(text, shape)])
+        }
         shape => {
             let mut statements = Statement::split(text, &session.shared.options.source_kinds)?;
             if let (Some(shape), [only]) = (shape, &mut statements[..]) {
@@ -71,7 +74,7 @@ pub(crate) fn describe(
 ) -> Result<Described, SqlError> {
     shaped.described_with.get_or_init(|| given.to_vec());
     let candidate = Candidate::of(session, shaped, given);
-    let found = candidate.as_ref().map(|candidate| session.shared_plans.find(candidate.request(session)));
+    let found = candidate.as_ref().map(|candidate| candidate.find(session));
     if let Some(Found::Plan(shared)) = &found
         && may_run(session, &shared.planned)
     {
@@ -102,11 +105,11 @@ pub(crate) async fn select(
         }
     };
     let candidate = Candidate::of(session, shaped, given);
-    let found = candidate.as_ref().map(|candidate| session.shared_plans.find(candidate.request(session)));
+    let found = candidate.as_ref().map(|candidate| candidate.find(session));
     if let (Some(candidate), Some(Found::Plan(shared))) = (&candidate, &found)
-        && let Some(rows) = candidate.run(session, shared, parameters, &Purpose::Read).await?
+        && let Some(answer) = candidate.answer(session, shared, parameters).await?
     {
-        return Ok(answer(rows));
+        return Ok(answer);
     }
 
     let (kind, query) = shaped.written()?;
@@ -118,9 +121,9 @@ pub(crate) async fn select(
     let planned = planned_for_client(session, kind, query, parameters).await?;
     if let (Some(candidate), Some(Found::Missing)) = (&candidate, found)
         && let Some(shared) = candidate.share(session, query, &planned)
-        && let Some(rows) = candidate.run(session, &shared, parameters, &Purpose::Read).await?
+        && let Some(answer) = candidate.answer(session, &shared, parameters).await?
     {
-        return Ok(answer(rows));
+        return Ok(answer);
     }
     select_planned(session, planned, kind, query, parameters).await
 }
@@ -135,7 +138,7 @@ pub(super) async fn rows_for_write(
 ) -> Result<Option<(Arc<SharedPlan>, Rows)>, SqlError> {
     let given = types_of(parameters);
     let Some(candidate) = Candidate::of(session, shaped, &given) else { return Ok(None) };
-    let shared = match session.shared_plans.find(candidate.request(session)) {
+    let shared = match candidate.find(session) {
         Found::Plan(shared) => Some(shared),
         Found::NoRoom => None,
         Found::Missing => {
@@ -172,6 +175,16 @@ impl<'a> Candidate<'a> {
             privileges,
             settings: &session.settings,
             definitions,
+            is_read_only: session.shows_read_only(),
+        }
+    }
+
+    /// Looks in the cache of all sessions, and then in that of this one.
+    fn find(&self, session: &SessionState) -> Found {
+        let request = self.request(session);
+        match session.shared_plans.find(request) {
+            Found::Missing => session.plans.shaped.find(request),
+            found => found,
         }
     }
 
@@ -185,7 +198,7 @@ impl<'a> Candidate<'a> {
             && !written.lacks_frame_offsets
             && !(session.at.is_writing() && written.uses.definitions.iter().any(is_scheduled))
             && written.uses.stored().all(|input| input.is_settled() && !input.is_stopping());
-        if !is_shareable {
+        if !is_shareable || !session.shared_plans.is_repeated(self.shape) {
             return None;
         }
 
@@ -196,8 +209,21 @@ impl<'a> Candidate<'a> {
             let shared = Arc::new(SharedPlan::new(request, query, written, &context, &|| session.names()));
             // If the statement was interrupted, that can be why the plan has no operators.
             let is_valid = shared.serves(request) && daybook_query::check_interruption().is_ok();
-            is_valid.then(|| session.shared_plans.add(request, &shared)).map(|()| shared)
+            let is_for_all = matches!(shared.planned.reuse, Reuse::Everywhere);
+            let cache = if is_for_all { &session.shared_plans } else { &session.plans.shaped };
+            is_valid.then(|| cache.add(request, &shared)).map(|()| shared)
         })
+    }
+
+    async fn answer(
+        &self,
+        session: &mut SessionState,
+        shared: &SharedPlan,
+        parameters: &[ScalarValue],
+    ) -> Result<Option<Answer>, SqlError> {
+        let recording = Recording::begin(session, &shared.planned);
+        let Some(rows) = self.run(session, shared, parameters, &Purpose::Read).await? else { return Ok(None) };
+        recording.answer(session, &shared.planned, rows).await.map(Some)
     }
 
     async fn run(
@@ -211,25 +237,22 @@ impl<'a> Candidate<'a> {
         if !may_run(session, planned) {
             return Ok(None);
         }
-        let Some(values) = shared.values(self.request(session), parameters, now_us(session)) else { return Ok(None) };
+        let Some(values) = shared.values(self.request(session), parameters) else { return Ok(None) };
         let Some(rows) = rows(session, planned, &values, purpose).await? else { return Ok(None) };
 
         report_rejected(session, planned);
         session.shared_plans.count_run();
-        Ok(Some(output::one(rows)))
+        Ok(Some(rows))
     }
-}
-
-fn answer((schema, rows): Rows) -> Answer {
-    Answer::Rows { schema, rows, tag: RowsTag::Select }
 }
 
 /// Whether the session may use the shared plan. The rights are checked again when the rows are read, but that is too
 /// late for a user without them, who must not learn the columns or wait for a view.
 fn may_run(session: &SessionState, planned: &Planned) -> bool {
-    // A request must see its own writes in a materialized view, which needs another plan.
-    let needs_own_changes =
-        session.transaction.is_implicit && !planned.uses.views.is_empty() && session.at.is_writing();
+    // A request must see its own writes in a materialized view, and learn that the catalogs lack its grants.
+    let has_own_changes = !planned.uses.views.is_empty() && session.at.is_writing()
+        || planned.uses.system && !session.transaction.grants.is_empty();
+    let needs_own_changes = session.transaction.is_implicit && has_own_changes;
     planned.operators.is_short() && !needs_own_changes && session.privileges.first_denied(&planned.uses.reads).is_none()
 }
 
@@ -238,7 +261,7 @@ async fn rows(
     planned: &Planned,
     values: &[ScalarValue],
     purpose: &Purpose,
-) -> Result<Option<RecordBatch>, SqlError> {
+) -> Result<Option<Rows>, SqlError> {
     let wanted = requested_position(session, None, &[]).await?;
     let earliest = begin_read(session, planned, wanted, purpose);
     if let Some(lsn) = current_lsn(session, planned, wanted) {
@@ -248,14 +271,9 @@ async fn rows(
     let timeout = session.statement_timeout();
     let positioned = Box::pin(position_with(session, None, planned, values, wanted, earliest));
     match limit_planning(positioned, timeout).await {
-        Ok(Positioned::Found(rows)) => Ok(output::convert(&planned.schema, &rows).ok()),
+        Ok(Positioned::Found(rows)) => Ok(client_rows(session, planned, rows)),
         // The session's own plan must not wait a second time.
         Err(error) if error.sqlstate == sqlstate::QUERY_CANCELED => Err(error),
         _ => Ok(None),
     }
-}
-
-/// The value of `now()`. It must be the same as in [`SessionState::statement_context`].
-fn now_us(session: &SessionState) -> i64 {
-    session.transaction.now_ms.map_or_else(daybook_world::RealClock::now_us, |now_ms| now_ms.saturating_mul(1000))
 }

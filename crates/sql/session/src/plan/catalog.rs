@@ -1,9 +1,11 @@
 //! System catalogs: `daybook.*`, `information_schema.*` and `pg_catalog.*`. They show only what the user may describe.
 //!
 //! Their rows are not stored. When a query names such a relation, the function for it builds the rows from the current
-//! definitions and the state of the node. This file finds that function by the name.
+//! definitions and the state of the node. This file finds that function by the name. The rows of a relation that shows no
+//! state stay in the session's `cache`.
 
 mod acls;
+pub(crate) mod cache;
 mod connections;
 mod definitions;
 mod dependencies;
@@ -78,13 +80,26 @@ pub(crate) const DAYBOOK: [&str; 32] = [
 
 /// Looks up a relation in a system schema.
 pub(crate) fn table(names: &SessionNames, schema: &str, name: &str) -> Result<Option<Named>, SqlError> {
-    let found = match schema {
+    let of_state = match schema {
         "daybook" => daybook_table(names, name)?,
-        "information_schema" => information_schema::table(names, name)?,
-        "pg_catalog" => pg::table(names, name)?,
+        "pg_catalog" => pg::state_table(names, name).map(|table| Arc::new(table) as _),
         _ => None,
     };
-    Ok(found.map(Named::Table))
+    if let Some(table) = of_state {
+        names.note(|uses| uses.states = true);
+        return Ok(Some(Named::Table(table)));
+    }
+
+    let declare = || match schema {
+        "information_schema" => information_schema::table(names, name),
+        "pg_catalog" => pg::described_table(names, name),
+        _ => None,
+    };
+    let table = match names.catalogs().filter(|_| names.is_plain()) {
+        Some(catalogs) => catalogs.table((schema, name), declare),
+        None => declare().map(|table| Arc::new(table.into_described())),
+    };
+    Ok(table.map(|table| Named::Table(table)))
 }
 
 fn daybook_table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn TableProvider>>, SqlError> {

@@ -20,7 +20,6 @@ use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
 use daybook_text::is_temporary;
 use daybook_types::Lsn;
-use daybook_view::TableHandle;
 
 use super::Planned;
 use super::applied_policies::AppliedPolicies;
@@ -28,23 +27,29 @@ use crate::authorize::privileges::Privileges;
 use crate::authorize::privileges::readable::Readable;
 use crate::authorize::row_security::changed_restrictions;
 use crate::context::read_at::ReadAt;
-use crate::scan::short_plan::ShortPlan;
+use crate::scan::short_plan::{Refusal, ShortPlan};
 
 /// The operators of a plan. The fields are private, so that no other module can run them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct UncheckedPlan {
-    /// `None` in a plan that all sessions share, which has only `short`.
-    plan: Option<LogicalPlan>,
-    /// Runs in its place if the query reads a few rows by keys or indexes.
-    short: Option<Arc<ShortPlan>>,
+    operators: Operators,
     /// Whether it was planned without its row policies, only to find its inputs and columns.
     is_inspected: bool,
 }
 
+/// A short plan runs in the place of the logical one, unless it gives up.
+#[derive(Clone, Debug)]
+pub(crate) enum Operators {
+    Optimized(LogicalPlan, Result<Arc<ShortPlan>, Refusal>),
+    /// The logical plan calls `now()`, so each execution that needs it must optimize it.
+    AwaitingClock(LogicalPlan, Arc<ShortPlan>),
+    /// A plan for all queries of a shape.
+    Shared(Result<Arc<ShortPlan>, Refusal>),
+}
+
 /// A plan that its user may run at `lsn`.
 pub(crate) struct CheckedPlan<'a> {
-    pub plan: Option<&'a LogicalPlan>,
-    pub short: Option<&'a ShortPlan>,
+    pub operators: &'a Operators,
     pub lsn: Lsn,
 }
 
@@ -57,27 +62,37 @@ pub(crate) enum InputRefusal {
 }
 
 impl UncheckedPlan {
-    pub(super) fn new(plan: LogicalPlan, short: Option<ShortPlan>, is_inspected: bool) -> Self {
-        Self { plan: Some(plan), short: short.map(Arc::new), is_inspected }
+    pub(super) fn new(operators: Operators, is_inspected: bool) -> Self {
+        Self { operators, is_inspected }
     }
 
-    /// Omits the logical plan, whose scans and functions refer to one session.
+    /// Omits the logical plan, whose scans refer to one session.
     pub(super) fn only_short(&self) -> Self {
-        Self { plan: None, short: self.short.clone(), is_inspected: self.is_inspected }
+        let short = self.operators.short().map(Arc::clone).map_err(Refusal::clone);
+        Self::new(Operators::Shared(short), self.is_inspected)
     }
 
     pub fn is_short(&self) -> bool {
-        self.short.is_some()
-    }
-
-    /// If the plan is short, the tables that it reads.
-    pub fn short_tables(&self) -> impl Iterator<Item = &TableHandle> {
-        self.short.iter().flat_map(|short| short.tables())
+        self.operators.short().is_ok()
     }
 
     /// The operators as `EXPLAIN VERBOSE` shows them.
     pub fn description(&self) -> String {
-        self.plan.as_ref().map(|plan| plan.display_indent_schema().to_string()).unwrap_or_default()
+        match &self.operators {
+            Operators::Optimized(plan, _) | Operators::AwaitingClock(plan, _) => {
+                plan.display_indent_schema().to_string()
+            }
+            Operators::Shared(_) => String::new(),
+        }
+    }
+}
+
+impl Operators {
+    pub fn short(&self) -> Result<&Arc<ShortPlan>, &Refusal> {
+        match self {
+            Self::Optimized(_, short) | Self::Shared(short) => short.as_ref(),
+            Self::AwaitingClock(_, short) => Ok(short),
+        }
     }
 }
 
@@ -91,7 +106,7 @@ impl Planned {
         lsn: Lsn,
         is_past: bool,
     ) -> Result<CheckedPlan<'_>, SqlError> {
-        let UncheckedPlan { plan, short, is_inspected } = &self.operators;
+        let UncheckedPlan { operators, is_inspected } = &self.operators;
         assert!(!is_inspected, "a plan without its row policies must not run");
         self.authorize_past(privileges, is_past)?;
 
@@ -109,7 +124,7 @@ impl Planned {
         ) {
             Ok(()) => {
                 self.check_values(&current, lsn, is_past)?;
-                Ok(CheckedPlan { plan: plan.as_ref(), short: short.as_deref(), lsn })
+                Ok(CheckedPlan { operators, lsn })
             }
             Err(InputRefusal::Denied(readable)) => Err(privileges.deny_read(&readable)),
             Err(InputRefusal::Stopped(error)) => Err(error),

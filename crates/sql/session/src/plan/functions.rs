@@ -15,7 +15,6 @@ pub(crate) mod sequences;
 pub(crate) mod set_config;
 pub(crate) mod signal_backend;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -36,17 +35,19 @@ use daybook_text::{PUBLIC, TEMPORARY, parse_name, quoted, sqlstate};
 use crate::context::advisory_locks::LockAction;
 use crate::context::settings::refuse_show_only;
 use crate::plan::catalog::pg::{
-    Oids, Roles, catalog_oid, check_definition, default_acl, description, index_definition, pg_type, schema_oid,
-    type_name, type_oid,
+    Roles, catalog_oid, check_definition, default_acl, description, index_definition, pg_type, schema_oid, type_name,
+    type_oid,
 };
 use crate::plan::catalog::{relations, schemas};
 use crate::plan::names::SessionNames;
+
+pub(crate) const CURRENT_SETTING: &str = "current_setting";
 
 /// The kind of result that a function returns.
 #[derive(Clone)]
 enum Kind {
     Value(ScalarValue),
-    Setting(BTreeMap<String, String>),
+    Setting(Arc<SessionNames>),
     SetConfig(Arc<SessionNames>),
     Sequence(Arc<SessionNames>),
     AdvisoryLock(Arc<SessionNames>, LockAction),
@@ -82,7 +83,7 @@ enum Kind {
 pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<ScalarUDF>> {
     let settings = &names.settings;
     let mut functions = vec![
-        function("current_setting", &[1, 2], DataType::Utf8, Kind::Setting(settings.by_name())),
+        function(CURRENT_SETTING, &[1, 2], DataType::Utf8, Kind::Setting(Arc::clone(names))),
         function(set_config::SET_CONFIG, &[3], DataType::Utf8, Kind::SetConfig(Arc::clone(names))),
         function("format_type", &[2], DataType::Utf8, Kind::FormatType),
         function("pg_get_expr", &[2, 3], DataType::Utf8, Kind::Expression),
@@ -140,6 +141,11 @@ pub(crate) fn of_session(process: i32, names: &Arc<SessionNames>) -> Vec<Arc<Sca
         functions.push(function(name, arguments, DataType::Int64, Kind::Value(ScalarValue::Int64(Some(0)))));
     }
     functions
+}
+
+/// Whether `function` is one of [`of_session`] that reads the catalog, the rights or the settings.
+pub(crate) fn is_of_session(function: &ScalarUDF) -> bool {
+    function.inner().is::<SessionFunction>()
 }
 
 /// Compatibility functions that have no information to return.
@@ -239,10 +245,11 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::SetConfig(names) => set_config::call(names, &args)?,
             Kind::Sequence(names) => sequences::call(&names.now(), self.name, &args).map_err(external)?,
             Kind::AdvisoryLock(names, action) => return advisory_locks::call(names, self.name, *action, &args),
-            Kind::Setting(values) => {
+            Kind::Setting(session) => {
+                let settings = session.at.settings.lock().clone().unwrap_or_else(|| Arc::clone(&session.settings));
                 let names = array(0, &DataType::Utf8)?;
                 names.as_string::<i32>().iter().flatten().try_for_each(refuse_show_only).map_err(external)?;
-                let value = |name: Option<&str>| values.get(&name?.to_ascii_lowercase()).cloned();
+                let value = |name: Option<&str>| settings.get(name?).ok().map(str::to_owned);
                 Arc::new(names.as_string::<i32>().iter().map(value).collect::<StringArray>())
             }
             Kind::FormatType => {
@@ -270,15 +277,17 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::Visible(names) => {
                 let path = names.now().search_path();
                 let relations = relations(&names.now());
-                let oids = Oids::of(&relations);
                 let hidden_sequences = sequences::outside_path(&names.now());
                 let visible = |oid: Option<i32>| {
                     let oid = oid?;
                     if hidden_sequences.contains(&oid) {
                         return Some(false);
                     }
-                    let found = relations.iter().find(|relation| oids.get(relation) == oid);
-                    Some(found.is_none_or(|relation| path.is_visible(&relation.schema_name, &relation.name)))
+                    Some(
+                        relations
+                            .with_oid(oid)
+                            .is_none_or(|relation| path.is_visible(&relation.schema_name, &relation.name)),
+                    )
                 };
                 let numbers = array(0, &DataType::Int32)?;
                 Arc::new(numbers.as_primitive::<Int32Type>().iter().map(visible).collect::<BooleanArray>())
@@ -333,9 +342,8 @@ impl ScalarUDFImpl for SessionFunction {
             }
             Kind::ViewDefinition(names) => {
                 let relations = relations(&names.now());
-                let oids = Oids::of(&relations);
                 let select = |oid: Option<i32>| {
-                    let view = relations.iter().find(|relation| Some(oids.get(relation)) == oid)?;
+                    let view = relations.with_oid(oid?)?;
                     Some(view_definition(view.select.as_ref()?, &names.now()))
                 };
                 let views = array(0, &DataType::Int32)?;
@@ -343,7 +351,7 @@ impl ScalarUDFImpl for SessionFunction {
             }
             Kind::KeyDefinition(names) => {
                 let relations = relations(&names.now());
-                let oids = Oids::of(&relations);
+                let oids = relations.oids();
                 let keys = array(0, &DataType::Int32)?;
                 // The second of three arguments names one column of the index.
                 let columns = if args.args.len() == 3 { Some(array(1, &DataType::Int32)?) } else { None };
@@ -352,7 +360,7 @@ impl ScalarUDFImpl for SessionFunction {
                 let indexes = oids.indexes(&relations);
                 let define = |(row, oid): (usize, Option<i32>)| {
                     let Some((relation, index, _)) = indexes.iter().find(|(.., own)| Some(*own) == oid) else {
-                        return check_definition(&relations, &oids, oid.filter(|_| !is_index)?, args.args.len() == 2);
+                        return check_definition(&relations, oids, oid.filter(|_| !is_index)?, args.args.len() == 2);
                     };
                     if !is_index {
                         return Some(format!("{} ({})", index.constraint_type()?, index.definition.list()));
@@ -444,13 +452,12 @@ fn schema(array: &ArrayRef, names: &SessionNames) -> Result<ArrayRef> {
 fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayRef> {
     let path = names.now().search_path();
     let relations = relations(&names.now());
-    let oids = Oids::of(&relations);
+    let oids = relations.oids();
     if !is_text(array.data_type()) {
         let numbers = cast(array, &DataType::Int32)?;
         let name = |oid: Option<i32>| {
             let oid = oid?;
-            let found = relations.iter().find(|relation| oids.get(relation) == oid);
-            Some(found.map_or_else(
+            Some(relations.with_oid(oid).map_or_else(
                 || sequences::name_of_oid(&names.now(), oid).unwrap_or_else(|| oid.to_string()),
                 |relation| match &relation.schema_name {
                     schema if path.is_visible(schema, &relation.name) => quoted(&relation.name),

@@ -5,6 +5,7 @@
 //! *captured* table is one that a source copies from another database.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 
 use daybook_handle::{DefinitionId, DefinitionKind};
 use daybook_sql_catalog::{CatalogItem, SqlCatalog};
@@ -12,6 +13,7 @@ use daybook_types::Lsn;
 use daybook_view::{TableHandle, ViewHandle};
 
 use crate::authorize::privileges::readable::Readable;
+use crate::plan::catalog::cache::Catalogs;
 
 /// The inputs of a plan.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +32,12 @@ pub(crate) struct Uses {
     pub row_versions: bool,
     /// Whether the plan reads system relations, which show current state and cannot be maintained.
     pub system: bool,
+    /// Whether one of these shows a state or a counter, so that its rows are not cached.
+    pub states: bool,
+    /// The version of the cached catalogs that it has read first.
+    pub catalogs: Option<Weak<Catalogs>>,
+    /// Whether it has the value of a setting as a constant.
+    pub settings: bool,
     /// Whether it reads files. The next plan can find other files, and other columns.
     pub files: bool,
     /// The names of the system relations in the schema `daybook`.

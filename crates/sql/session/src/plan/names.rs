@@ -23,7 +23,7 @@
 //! must decode the records of a topic instead. A definition with `altered == UNCOMMITTED` was changed by the open
 //! transaction.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
@@ -51,6 +51,7 @@ use crate::context::read_at::ReadAt;
 use crate::context::settings::Settings;
 use crate::context::written_rows::written_relation;
 use crate::plan::catalog;
+use crate::plan::catalog::cache::{CatalogCache, Catalogs};
 use crate::plan::inputs::Uses;
 use crate::plan::policies::PolicyContext;
 use crate::plan::session_values::SessionParameters;
@@ -78,6 +79,10 @@ pub(crate) struct SessionNames {
     pub bound_parameters: Option<Arc<[(FieldRef, ScalarValue)]>>,
     /// Set for a shared plan, in whose whole query the user and the settings are parameters.
     pub session_parameters: Option<Arc<SessionParameters>>,
+    /// Whether the plan will be cached, so that it must not contain the value of `now()`.
+    pub is_cached: bool,
+    /// The cache belongs to the session, because its tables can refer to `at`.
+    pub catalog_cache: Weak<CatalogCache>,
     uses: Arc<Mutex<Uses>>,
 }
 
@@ -97,6 +102,8 @@ impl SessionNames {
             policy_context: PolicyContext::default(),
             bound_parameters: None,
             session_parameters: None,
+            is_cached: false,
+            catalog_cache: Weak::new(),
             uses: Arc::default(),
         }
     }
@@ -109,7 +116,20 @@ impl SessionNames {
     /// The same resolver with the current definitions.
     pub fn now(&self) -> Self {
         let definitions = self.at.definitions(&self.shared);
-        Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings))
+        let names = Self::new(self.privileges.clone(), definitions, Arc::clone(&self.at), Arc::clone(&self.settings));
+        Self { catalog_cache: self.catalog_cache.clone(), ..names }
+    }
+
+    /// The session's cached catalogs. The plan can be used again only for as long as they are current.
+    pub fn catalogs(&self) -> Option<Arc<Catalogs>> {
+        let catalogs = self.catalog_cache.upgrade()?.current(&self.shared, &self.definitions);
+        self.uses.lock().catalogs.get_or_insert_with(|| Arc::downgrade(&catalogs));
+        Some(catalogs)
+    }
+
+    /// Whether it resolves the names of the client's own query.
+    pub fn is_plain(&self) -> bool {
+        !self.is_inside_view && !self.is_qualified
     }
 
     /// The definitions that the schema `daybook` lists. A query sees the earlier statements of its request, but the changes
@@ -120,7 +140,7 @@ impl SessionNames {
 
     pub fn search_path(&self) -> SearchPath {
         let definitions = Arc::clone(&self.definitions);
-        if self.is_inside_view || self.is_qualified {
+        if !self.is_plain() {
             return SearchPath::public(definitions);
         }
         SearchPath::new(&self.settings, definitions)
@@ -297,7 +317,7 @@ impl SessionNames {
                 }
                 let reports_size =
                     !has_row_security(definition) && self.privileges.allows(Operation::Describe, &readable);
-                let scan = ViewScan { view, reports_size, limit: None, at: Arc::clone(&self.at) };
+                let scan = ViewScan { view, reports_size, at: Arc::clone(&self.at) };
                 Ok(Named::Table(Arc::new(scan)))
             }
         }
@@ -333,7 +353,6 @@ impl SessionNames {
             lookup,
             stored,
             needed: Default::default(),
-            limit: None,
             is_in_order: false,
             chunks: self.shared.views.log_chunks().clone(),
             shard: self.shared.shard.clone(),

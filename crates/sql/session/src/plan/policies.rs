@@ -183,6 +183,7 @@ impl SessionNames {
             // If the call remains, the plan depends on the session, and is not shared.
             Some(parameters) => parameters.name_of(value).map(Value::Placeholder),
             None => {
+                self.note(|uses| uses.settings |= matches!(value, SessionValue::Setting { .. }));
                 let text = value.of(&self.privileges.identity, &self.settings)?;
                 Some(text.map_or(Value::Null, |text| Value::SingleQuotedString(text.to_owned())))
             }

@@ -28,8 +28,8 @@ pub(crate) enum SessionValue {
 /// Numbers the session values of a shared plan while it is made.
 #[derive(Debug)]
 pub(crate) struct SessionParameters {
-    /// The index of the parameter for `now()`. Those for `values` follow it.
-    pub clock: usize,
+    /// The index of the parameter for the first of `values`.
+    pub first: usize,
     pub values: Mutex<Vec<SessionValue>>,
 }
 
@@ -62,6 +62,6 @@ impl SessionParameters {
         if at == values.len() {
             values.push(value);
         }
-        Some(format!("${}", self.clock + at + 2))
+        Some(format!("${}", self.first + at + 1))
     }
 }

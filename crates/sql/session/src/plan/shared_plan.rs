@@ -1,23 +1,22 @@
-//! A plan that serves all queries of one *shape*, in all sessions. The shape is the text without its constants. Only
-//! *short* plans are shared, which read a few rows by keys or indexes, because planning takes most of their time.
+//! A plan that serves all queries of one *shape*, usually in all sessions. The shape is the text without its constants. Only
+//! *short* plans are shared, which read a few rows, because planning takes most of their time.
 //!
 //! `SELECT * FROM orders WHERE id = 7` becomes `… WHERE id = $1`. If a policy of the table is `tenant = current_user`, that
-//! becomes `tenant = $3`. The parameters are, in this order: those of the client or else the constants of the text, `now()`,
-//! and the values of the session.
+//! becomes `tenant = $2`. The parameters are those of the client or else the constants of the text, and then the values of
+//! the session.
 //!
 //! A query is first planned as it is written. So the planner has accepted a query of this shape, and has given its columns.
 //!
-//! Invariant: a shared plan has nothing of the session that made it. It has only short operators, and passes
-//! [`Planned::check`] with the rights of each user who runs it.
+//! Invariant: a plan with [`Reuse::Everywhere`] has nothing of the session that made it. It has only short operators, and
+//! passes [`Planned::check`] with the rights of each user who runs it. Any other plan stays in its session.
 //!
-//! `Planned` (`plan.rs`) is an optimized plan with its inputs (`uses`) and the catalog with which it was made. `keep`
-//! says that it can be reused. While a query is planned with `session_parameters`, each call such as `current_user`
-//! becomes a parameter and is listed there, and `clock` is the index of the parameter for `now()`.
+//! `Planned` (`plan.rs`) is an optimized plan with its inputs (`uses`) and the catalog with which it was made. While
+//! a query is planned with `session_parameters`, each call such as `current_user` becomes a parameter and is listed there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{self, Expr, Query, Value};
 use daybook_auth::Identity;
@@ -25,11 +24,14 @@ use daybook_query::{ConstantPlace, QueryContext, build, compared_types, replace_
 use daybook_sql_catalog::SqlCatalog;
 use daybook_statement::{QueryStatement, Shape};
 
+use super::checked::{Operators, UncheckedPlan};
 use super::names::SessionNames;
+use super::reuse::Reuse;
 use super::session_values::{SessionParameters, SessionValue};
 use super::{Planned, plan};
 use crate::authorize::privileges::Privileges;
 use crate::context::settings::Settings;
+use crate::scan::short_plan::Refusal;
 
 /// What a session asks the shared plans for.
 #[derive(Clone, Copy)]
@@ -42,6 +44,7 @@ pub(crate) struct PlanRequest<'a> {
     pub privileges: &'a Privileges,
     pub settings: &'a Settings,
     pub definitions: &'a Arc<SqlCatalog>,
+    pub is_read_only: bool,
 }
 
 #[derive(Debug)]
@@ -88,19 +91,22 @@ impl SharedPlan {
         let mut given = request.given.to_vec();
         given.resize(client_parameter_count, None);
         given.extend(open.replaced.iter().map(|(_, kind)| kind.clone()));
-        let parameters = Arc::new(SessionParameters { clock: given.len(), values: Default::default() });
-        given.push(Some(DataType::Timestamp(TimeUnit::Microsecond, Some(request.settings.time_zone().into()))));
+        let parameters = Arc::new(SessionParameters { first: given.len(), values: Default::default() });
 
         let mut names = new_names();
         names.session_parameters = Some(Arc::clone(&parameters));
+        names.is_cached = true;
         let is_usable = |planned: &Planned| {
-            planned.keep
+            !matches!(planned.reuse, Reuse::Never)
                 && Arc::ptr_eq(&planned.definitions, &written.definitions)
                 && has_same_columns(&planned.schema, &written.schema)
         };
         let planned = match plan(context, &Arc::new(names), &QueryStatement::of(open.query), &given) {
             Ok(planned) if is_usable(&planned) => Planned { operators: planned.operators.only_short(), ..planned },
-            _ => Planned { operators: Default::default(), ..written.clone() },
+            _ => {
+                let operators = UncheckedPlan::new(Operators::Shared(Err(Refusal::Expression)), false);
+                Planned { operators, reuse: Reuse::Everywhere, ..written.clone() }
+            }
         };
 
         let replaced = Vec::from_iter(open.replaced.iter().map(|(at, _)| *at));
@@ -121,19 +127,21 @@ impl SharedPlan {
     /// Whether the session would make the same plan for its query, which must have the same shape.
     pub fn serves(&self, request: PlanRequest<'_>) -> bool {
         let PlanRequest { text, shape, user, definitions, .. } = request;
-        Arc::ptr_eq(&self.planned.definitions, definitions)
-            && self.given == request.given
+        self.given == request.given
             && self.fixed.iter().all(|(at, written)| shape.constants[*at].written(text) == &**written)
             && self.settings == request.settings.of_planning()
             && self.user_schema.as_deref() == request.user_schema()
+            && self.is_current(request)
             && self.planned.policies.are_current(user, definitions)
             && request.privileges.first_denied(&self.planned.uses.open_inputs).is_none()
-            && self.has_running_inputs()
     }
 
-    /// False once a view or a table has started again or has moved, which need not change any definition.
-    pub fn has_running_inputs(&self) -> bool {
-        self.planned.uses.stored().all(|input| input.is_settled() && !input.is_stopping())
+    /// Whether it was made with the present definitions. That is not enough, because a view or a table can start again or
+    /// move without a change of these.
+    pub fn is_current(&self, request: PlanRequest<'_>) -> bool {
+        Arc::ptr_eq(&self.planned.definitions, request.definitions)
+            && self.planned.uses.stored().all(|input| input.is_settled() && !input.is_stopping())
+            && self.planned.reuse.allows(&request.privileges.shared, request.definitions, request.is_read_only)
     }
 
     /// The parameters for which the client sends values.
@@ -142,7 +150,7 @@ impl SharedPlan {
     }
 
     /// The values of all parameters. `None` if those of the client have other types, or if a setting is missing.
-    pub fn values(&self, request: PlanRequest<'_>, of_client: &[ScalarValue], now_us: i64) -> Option<Vec<ScalarValue>> {
+    pub fn values(&self, request: PlanRequest<'_>, of_client: &[ScalarValue]) -> Option<Vec<ScalarValue>> {
         let fields = self.client_parameters();
         let fits = |(value, field): (&ScalarValue, &FieldRef)| {
             *value == ScalarValue::Null || value.data_type() == *field.data_type()
@@ -156,8 +164,6 @@ impl SharedPlan {
         for at in &self.replaced {
             values.push(request.shape.constants[*at].value(request.text)?);
         }
-        let DataType::Timestamp(_, zone) = self.planned.parameters.get(values.len())?.data_type() else { return None };
-        values.push(ScalarValue::TimestampMicrosecond(Some(now_us), zone.clone()));
         for value in &self.session_values {
             values.push(value.of(request.user, request.settings).ok()?.into());
         }

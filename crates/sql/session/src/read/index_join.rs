@@ -20,7 +20,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::{DFSchemaRef, Result, ScalarValue};
 use datafusion::datasource::{MemTable, TableType, provider_as_source, source_as_provider};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan, TableScan, lit};
 use datafusion::physical_plan::execute_stream;
@@ -98,7 +98,7 @@ async fn with_lookups(join: &Join, sides: Sides, context: &QueryContext) -> Opti
     };
 
     let scan = first_scan(inner).filter(|_| sides.needs_only_partners(join))?;
-    let inner_rows = usize::try_from(stored_rows(scan)?.0.row_count()).ok().filter(|rows| *rows >= INNER_ROWS_MIN)?;
+    let inner_rows = usize::try_from(stored_rows(scan)?.row_count()).ok().filter(|rows| *rows >= INNER_ROWS_MIN)?;
     // Before the outer side is run, a trial with NULL as the keys shows whether the scan could use more parts of a key
     // or an index than it does now.
     let trial = restricted(vec![vec![lit(ScalarValue::Null)]; inner_keys.len()])?;
@@ -119,17 +119,22 @@ async fn with_lookups(join: &Join, sides: Sides, context: &QueryContext) -> Opti
     };
     let inner = restricted(outer_keys.iter().map(list).collect::<Option<_>>()?)?;
 
-    let outer = LogicalPlan::TableScan(TableScan {
+    let outer = in_memory(rows, outer.schema(), scan)?;
+    let (left, right) = sides.order(Arc::new(outer), Arc::new(inner));
+    Some(Join { left, right, ..join.clone() })
+}
+
+/// A scan of `rows`, which has these `columns` and the name of `scan`.
+pub(super) fn in_memory(rows: RecordBatch, columns: &DFSchemaRef, scan: &TableScan) -> Option<LogicalPlan> {
+    Some(LogicalPlan::TableScan(TableScan {
         source: provider_as_source(Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]]).ok()?)),
         projection: None,
-        projected_schema: Arc::clone(outer.schema()),
+        projected_schema: Arc::clone(columns),
         filters: Vec::new(),
         fetch: None,
         skip: None,
         ..scan.clone()
-    });
-    let (left, right) = sides.order(Arc::new(outer), Arc::new(inner));
-    Some(Join { left, right, ..join.clone() })
+    }))
 }
 
 /// The scan that [`with_lookup`] can reach.
@@ -144,17 +149,17 @@ fn first_scan(mut plan: &LogicalPlan) -> Option<&TableScan> {
 
 /// The parts of all keys and indexes for which the scan has values.
 fn equal_parts(scan: &TableScan, context: &QueryContext) -> usize {
-    let Some((view, _)) = stored_rows(scan) else { return 0 };
-    RangeScan::all(&view, &scan.filters, None, context.state()).iter().map(RangeScan::equal_parts).sum()
+    let Some(view) = stored_rows(scan) else { return 0 };
+    RangeScan::all(&view, &scan.filters, &[], context.state()).iter().map(RangeScan::equal_parts).sum()
 }
 
 /// Whether `plan` probably reads few rows, and returns its first rows early if it does not.
 fn is_cheap(plan: &LogicalPlan, context: &QueryContext) -> bool {
     let is_cheap_scan = |scan: &TableScan| match stored_rows(scan) {
-        Some((view, limit)) => {
+        Some(view) => {
             view.row_count() <= OUTER_ROWS_MAX as u64
                 || scan.fetch.is_some_and(|fetch| fetch <= OUTER_ROWS_MAX)
-                || !RangeScan::all(&view, &scan.filters, limit.as_deref(), context.state()).is_empty()
+                || !RangeScan::all(&view, &scan.filters, &[], context.state()).is_empty()
         }
         // These are in memory: the rows of a write, and those of an earlier join.
         None => {

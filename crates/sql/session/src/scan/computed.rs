@@ -10,11 +10,11 @@
 use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::catalog::Session;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{ColumnarValue, Expr, ExprSchemable, ident};
@@ -23,8 +23,10 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use daybook_query::{bound_constants, on_expr};
 
 /// The row over which a constant is computed.
-pub(crate) static ONE_ROW: LazyLock<RecordBatch> = LazyLock::new(|| {
-    batch(&Arc::new(Schema::empty()), std::iter::empty(), 1).expect("a batch with a count of rows needs no columns")
+static ONE_ROW: LazyLock<RecordBatch> = LazyLock::new(|| {
+    let options = RecordBatchOptions::new().with_row_count(Some(1));
+    let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options);
+    row.expect("a batch with a count of rows needs no columns")
 });
 
 /// An expression that can have parameters.
@@ -81,6 +83,25 @@ impl Computed {
 
     pub fn evaluate(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<ArrayRef> {
         self.compute(rows, parameters)?.into_array(rows.num_rows()).ok()
+    }
+
+    /// The same expression with the values of its parameters.
+    pub fn bind(&self, parameters: &[ScalarValue]) -> Option<Self> {
+        Some(match self {
+            Self::Parameter(at) => Self::Constant(parameters.get(*at)?.clone()),
+            Self::Open(open) => Self::Fixed(open.with_values(parameters)?),
+            other => other.clone(),
+        })
+    }
+
+    /// Computes a result of [`Self::bind`]. It fails only where the query does.
+    pub fn evaluate_bound(&self, rows: &RecordBatch) -> Result<ArrayRef> {
+        match self {
+            Self::Constant(value) => value.to_array_of_size(rows.num_rows()),
+            Self::Column(at) => Ok(Arc::clone(rows.column(*at))),
+            Self::Fixed(expr) => expr.evaluate(rows)?.into_array(rows.num_rows()),
+            Self::Parameter(_) | Self::Open(_) => internal_err!("the expression still has parameters"),
+        }
     }
 
     fn compute(&self, rows: &RecordBatch, parameters: &[ScalarValue]) -> Option<ColumnarValue> {
@@ -166,16 +187,6 @@ pub(crate) fn parameter_index(name: &str) -> Option<usize> {
 
 pub(crate) fn physical(expr: &Expr, schema: &DFSchema, properties: &ExecutionProps) -> Option<Arc<dyn PhysicalExpr>> {
     create_physical_expr(expr, schema, properties, &PhysicalPlanningContext::default()).ok().map(bound_constants)
-}
-
-/// `None` if a column is missing, or does not fit `schema`.
-pub(crate) fn batch(
-    schema: &SchemaRef,
-    columns: impl Iterator<Item = Option<ArrayRef>>,
-    rows: usize,
-) -> Option<RecordBatch> {
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns.collect::<Option<_>>()?, &options).ok()
 }
 
 fn is_constant(expr: &Expr) -> bool {

@@ -8,9 +8,8 @@
 //! The scan returns at least the rows that the query needs, and the plan filters and sorts them as before. An index
 //! therefore never changes an answer.
 //!
-//! [`RowSteps`] is the compiled form of the filters, projections, sort and limit above the scan. With it, the scan can
-//! tell when it has read enough rows. A [`Computed`] is a compiled value, which can contain parameters. A `ViewHandle`
-//! reads the stored rows of a materialized view or of a table with a key.
+//! A [`Computed`] is a compiled value, which can contain parameters. A `ViewHandle` reads the stored rows of a
+//! materialized view or of a table with a key.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -18,12 +17,11 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray, UInt32Array};
 use datafusion::arrow::compute::{cast, concat, filter, is_not_null, take};
 use datafusion::arrow::datatypes::{DataType, Schema};
-use datafusion::catalog::{Session, TableProvider};
+use datafusion::catalog::Session;
 use datafusion::common::ScalarValue;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::datasource::{provider_as_source, source_as_provider};
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, TableScan};
-use daybook_query::{SqlError, on_plan, to_sql_error, transform_plan};
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::utils::{split_binary, split_conjunction};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, SortExpr, TableScan};
 use daybook_types::Lsn;
 use daybook_view::{
     FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, SnapshotError, ViewHandle, comparable_form,
@@ -32,10 +30,11 @@ use daybook_view::{
 use crate::context::read_at::ReadAt;
 use crate::scan::computed::Computed;
 use crate::scan::relations::{TopicScan, ViewScan};
-use crate::scan::row_steps::{RowSteps, scan_below};
 
 /// If an index has too many rows or is not built yet, a scan tries the next best one.
 const ATTEMPTS_MAX: usize = 3;
+/// The most terms of an `OR` that get a range each.
+const ALTERNATIVES_MAX: usize = 64;
 
 /// A way to read the rows of a query from the key or from an index. Its values can be parameters.
 #[derive(Clone, Debug)]
@@ -43,61 +42,48 @@ pub(crate) struct RangeScan {
     pub key: Arc<IndexKey>,
     /// For each of the first parts, the values of which it equals one. A value can also be an array of them.
     equal: Vec<Vec<Computed>>,
-    /// The conditions on the next part.
-    from: Option<Computed>,
-    to: Option<Computed>,
+    /// The limits of the next parts, which are compared like a row.
+    from: Vec<Computed>,
+    to: Vec<Computed>,
+    /// The pattern of `LIKE` for the next part.
     pattern: Option<Computed>,
-    /// Whether the query needs only the first rows in the order of the next part.
-    is_ordered: bool,
+    /// The first sort keys of the query, as far as the next parts have their order.
+    order: Vec<SortExpr>,
 }
 
-/// What a condition requires of a value. A limit is included.
+/// What a condition requires of a value.
 enum Test {
     Equal(Vec<Computed>),
-    From(Computed),
-    To(Computed),
+    /// The limit is included. If the value equals it, the `further` values have limits too, as in `(a, b) > (1, 2)`.
+    Limit {
+        is_lower: bool,
+        limit: Computed,
+        further: Vec<(Expr, Computed)>,
+    },
     Like(Computed),
 }
 
-/// Tells each scan of stored rows in `plan` if only its first rows are needed.
-pub(crate) fn with_ordered_limits(plan: LogicalPlan, state: &dyn Session) -> Result<LogicalPlan, SqlError> {
-    let marked = transform_plan(plan, &mut |node| {
-        let scan = matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Limit(_)).then(|| scan_below(&node)).flatten();
-        let steps = scan.and_then(stored_rows).and_then(|_| RowSteps::compile(&node, state, &|_| false));
-        let Some(steps) = steps.filter(|steps| steps.order.is_some()).map(Arc::new) else {
-            return Ok(Transformed::no(node));
-        };
-
-        node.transform_up(on_plan(&mut |node| {
-            let LogicalPlan::TableScan(scan) = node else { return Ok(Transformed::no(node)) };
-            let source = limited(&scan, &steps).map_or_else(|| Arc::clone(&scan.source), provider_as_source);
-            Ok(Transformed::yes(LogicalPlan::TableScan(TableScan { source, ..scan })))
-        }))
-    });
-    Ok(marked.map_err(to_sql_error)?.data)
-}
-
-/// The stored rows that `scan` reads, and the steps that [`with_ordered_limits`] has given to it.
-/// `None` if there are none, or if they do not have the columns that the query knows, as after an uncommitted `ALTER
-/// TABLE` (`has_same_rows`).
-pub(crate) fn stored_rows(scan: &TableScan) -> Option<(ViewHandle, Option<Arc<RowSteps>>)> {
+/// The stored rows that `scan` reads. `None` if there are none, or if they do not have the columns that the query knows,
+/// as after an uncommitted `ALTER TABLE` (`has_same_rows`).
+pub(crate) fn stored_rows(scan: &TableScan) -> Option<ViewHandle> {
     let provider = source_as_provider(&scan.source).ok()?;
     if let Some(scan) = provider.downcast_ref::<ViewScan>() {
-        return Some((scan.view.clone(), scan.limit.clone()));
+        return Some(scan.view.clone());
     }
     let scan = provider.downcast_ref::<TopicScan>()?;
-    Some((scan.stored.as_ref().filter(|table| table.has_same_rows)?.rows.clone(), scan.limit.clone()))
+    Some(scan.stored.as_ref().filter(|table| table.has_same_rows)?.rows.clone())
 }
 
-/// At least the rows at `lsn` that a query with these `filters` and this `limit` needs. `None` if that needs a scan.
+/// At least the rows at `lsn` that pass `filters`. `None` if that needs a scan.
 pub(crate) fn read_range(
     state: &dyn Session,
     (view, at): (&ViewHandle, &ReadAt),
     lsn: Lsn,
-    (filters, limit): (&[Expr], Option<&RowSteps>),
+    filters: &[Expr],
 ) -> Result<Option<RecordBatch>, SnapshotError> {
-    for scan in RangeScan::all(view, filters, limit, state).iter().take(ATTEMPTS_MAX) {
-        if let Some(rows) = scan.read((view, lsn), limit, &[], LOOKUP_ROWS_MAX)? {
+    for scan in RangeScan::all(view, filters, &[], state).iter().take(ATTEMPTS_MAX) {
+        let Some(range) = scan.with_values(&[], None, LOOKUP_ROWS_MAX) else { continue };
+        if let Some(rows) = view.range(lsn, range, LOOKUP_ROWS_MAX)? {
             at.note_index(view, Some(&scan.key));
             return Ok(Some(rows));
         }
@@ -106,24 +92,42 @@ pub(crate) fn read_range(
 }
 
 impl RangeScan {
-    /// The ranges of keys and indexes that can spare the query a full scan, the best one first. `steps` are what the
-    /// query does with the rows.
-    pub fn all(view: &ViewHandle, filters: &[Expr], steps: Option<&RowSteps>, state: &dyn Session) -> Vec<Self> {
+    /// The ranges of keys and indexes that can spare the query a full scan, the best one first. `order` is set if the
+    /// query needs only its first rows.
+    pub fn all(view: &ViewHandle, filters: &[Expr], order: &[SortExpr], state: &dyn Session) -> Vec<Self> {
         let schema = view.schema();
         let tests = Vec::from_iter(filters.iter().flat_map(|filter| tests_of(filter, &schema, state)));
-        let order = steps.and_then(|steps| steps.order.as_ref());
-        let order = order.map(|order| comparable_form(order.value.clone(), &schema));
-        if tests.is_empty() && order.is_none() {
+        let order = Vec::from_iter(order.iter().map(|key| key.with_expr(comparable_form(key.expr.clone(), &schema))));
+        if tests.is_empty() && order.is_empty() {
             return Vec::new();
         }
 
-        let mut all = Vec::from_iter(view.index_keys().into_iter().map(|key| Self::new(key, &tests, order.as_ref())));
-        all.retain(|scan| scan.rank() != (0, 0));
+        let mut all = Vec::from_iter(view.index_keys().into_iter().map(|key| Self::new(key, &tests, &order, &schema)));
+        all.retain(Self::is_selective);
         all.sort_by_key(|scan| {
             let is_whole_key = scan.equal.len() == scan.key.parts.len() && is_key(view, &scan.key);
-            Reverse((is_whole_key, scan.rank()))
+            Reverse((is_whole_key, scan.rank(), scan.order.len()))
         });
         all
+    }
+
+    /// One range for each term of an `OR` among `filters`, if all its terms have one.
+    pub fn of_alternatives(view: &ViewHandle, filters: &[Expr], state: &dyn Session) -> Option<Vec<Self>> {
+        filters.iter().find_map(|filter| {
+            let alternatives = split_binary(filter, Operator::Or);
+            let best = |alternative: &&Expr| {
+                let others = filters.iter().filter(|other| *other != filter);
+                let terms = Vec::from_iter(split_conjunction(alternative).into_iter().chain(others).cloned());
+                Self::all(view, &terms, &[], state).into_iter().next()
+            };
+            (2..=ALTERNATIVES_MAX).contains(&alternatives.len()).then(|| alternatives.iter().map(best).collect())?
+        })
+    }
+
+    /// All rows in the order of the relation's key, for a query that needs any few of them.
+    pub fn of_whole_key(view: &ViewHandle) -> Option<Self> {
+        let key = view.index_keys().into_iter().find(|key| is_key(view, key) && !key.parts.is_empty())?;
+        Some(Self::new(key, &[], &[], &view.schema()))
     }
 
     /// The number of parts that it compares for equality.
@@ -131,48 +135,54 @@ impl RangeScan {
         self.equal.len()
     }
 
-    /// Reads the rows in this range as of `lsn`. Returns `None` if the caller has to scan. `steps` must be those with
-    /// which it was chosen.
-    ///
-    /// For `ORDER BY … LIMIT`, the read stops when enough rows have passed the filters. That works only within one
-    /// range, because the ranges of several equal values are not in one order. If the sort has further keys, the rows
-    /// that tie with the last one are needed too.
-    pub fn read(
-        &self,
-        (view, lsn): (&ViewHandle, Lsn),
-        steps: Option<&RowSteps>,
-        parameters: &[ScalarValue],
-        rows_max: usize,
-    ) -> Result<Option<RecordBatch>, SnapshotError> {
-        let Some(equal) = self.equal_values(parameters, rows_max) else { return Ok(None) };
-        let limit = |value: &Option<Computed>| {
-            let value = converted(&value.as_ref()?.value(parameters)?, &self.key.parts[equal.len()])?;
-            Some(value).filter(|value| value.is_valid(0))
-        };
-        let (start, end) = self.prefix_limits(parameters).unwrap_or_default();
-        let from = start.or_else(|| limit(&self.from));
-        let to = end.or_else(|| limit(&self.to));
-
-        let passing = |rows: &RecordBatch| steps?.passing(rows, parameters);
-        let is_one_range = equal.first().is_none_or(|values| values.len() <= 1);
-        let first = steps.filter(|_| self.is_ordered && is_one_range).and_then(|steps| {
-            let order = steps.order.as_ref()?;
-            Some(FirstRows {
-                count: steps.needed(parameters).filter(|count| *count < rows_max)?,
-                is_descending: order.options.descending,
-                has_nulls_first: order.options.nulls_first,
-                needs_ties: order.has_more_keys,
-                passing: &passing,
-            })
-        });
-
-        if equal.is_empty() && from.is_none() && to.is_none() && first.is_none() {
-            return Ok(None);
-        }
-        view.range(lsn, &KeyRange { key: &self.key, equal, from, to, first, rows_max })
+    /// The number of the query's sort keys in whose order it reads.
+    pub fn ordered_parts(&self) -> usize {
+        self.order.len()
     }
 
-    fn new(key: Arc<IndexKey>, tests: &[(Expr, Test)], order: Option<&Expr>) -> Self {
+    /// Whether it has a condition or an order.
+    pub fn is_selective(&self) -> bool {
+        self.rank() != (0, 0)
+    }
+
+    /// The range for these `parameters`, or only its first `count` rows. `None` if it has all rows of the relation, or more
+    /// than `rows_max` equal values.
+    ///
+    /// The ranges of several equal values are not in one order, so an ordered read of them cannot end early.
+    pub fn with_values(
+        &self,
+        parameters: &[ScalarValue],
+        count: Option<usize>,
+        rows_max: usize,
+    ) -> Option<KeyRange<'_>> {
+        let equal = self.equal_values(parameters, rows_max)?;
+        let (start, end) = self.prefix_limits(parameters).unwrap_or_default();
+        let from = start.map_or_else(|| self.limits(&self.from, parameters), |start| vec![start]);
+        let to = end.map_or_else(|| self.limits(&self.to, parameters), |end| vec![end]);
+
+        let is_one_range = equal.first().is_none_or(|values| values.len() <= 1);
+        let first = count.filter(|_| is_one_range || self.order.is_empty()).map(|count| FirstRows {
+            count,
+            is_descending: self.order.first().is_some_and(|key| !key.asc),
+            has_nulls_first: self.order.first().is_none_or(|key| key.nulls_first),
+        });
+        let has_all_rows = equal.is_empty() && from.is_empty() && to.is_empty() && first.is_none();
+        (!has_all_rows).then_some(KeyRange { key: &self.key, equal, from, to, first })
+    }
+
+    /// If the range is a list of whole keys of `view`, their values, with one array for each column.
+    pub fn whole_keys(&self, view: &ViewHandle, parameters: &[ScalarValue], count_max: usize) -> Option<Vec<ArrayRef>> {
+        let schema = view.schema();
+        let has_column_type = |(part, column): (&Arc<KeyPart>, usize)| {
+            part.compared.try_as_col().is_some() && part.data_type == *schema.field(column).data_type()
+        };
+        let is_whole = self.equal.len() == self.key.parts.len()
+            && is_key(view, &self.key)
+            && self.key.parts.iter().zip(view.key()?).all(has_column_type);
+        is_whole.then(|| self.equal_values(parameters, count_max))?
+    }
+
+    fn new(key: Arc<IndexKey>, tests: &[(Expr, Test)], order: &[SortExpr], columns: &Schema) -> Self {
         let values = |part: &Arc<KeyPart>| {
             tests.iter().find_map(|(value, test)| match test {
                 Test::Equal(values) if is_part(value, part) => Some(values.clone()),
@@ -180,26 +190,58 @@ impl RangeScan {
             })
         };
         let equal = Vec::from_iter(key.parts.iter().map_while(values));
+        let next = &key.parts[equal.len()..];
 
-        let next = key.parts.get(equal.len()).cloned();
-        let is_next = |value: &Expr| next.as_ref().is_some_and(|next| is_part(value, next));
-        let mut scan = Self { key, equal, from: None, to: None, pattern: None, is_ordered: order.is_some_and(is_next) };
-        for (_, test) in tests.iter().filter(|(value, _)| is_next(value)) {
-            let (slot, value) = match test {
-                Test::From(value) => (&mut scan.from, value),
-                Test::To(value) => (&mut scan.to, value),
-                Test::Like(value) => (&mut scan.pattern, value),
-                Test::Equal(_) => continue,
-            };
-            slot.get_or_insert_with(|| value.clone());
+        let mut from = Vec::new();
+        let mut to = Vec::new();
+        let mut pattern = None;
+        for (_, test) in tests.iter().filter(|(value, _)| next.first().is_some_and(|next| is_part(value, next))) {
+            match test {
+                Test::Limit { is_lower, limit, further } => {
+                    let further = further.iter().zip(&next[1..]).take_while(|((value, _), part)| is_part(value, part));
+                    let limits = [limit].into_iter().chain(further.map(|((_, limit), _)| limit));
+                    let limits = Vec::from_iter(limits.cloned());
+                    let known = if *is_lower { &mut from } else { &mut to };
+                    if limits.len() > known.len() {
+                        *known = limits;
+                    }
+                }
+                Test::Like(own) => _ = pattern.get_or_insert_with(|| own.clone()),
+                Test::Equal(_) => {}
+            }
         }
-        scan
+
+        // A read has one direction. It can put the NULLs of the first part at either end, but those of the others are lowest.
+        let can_be_null = |key: &SortExpr| {
+            let column = key.expr.try_as_col().and_then(|column| columns.field_with_name(&column.name).ok());
+            column.is_none_or(|column| column.is_nullable())
+        };
+        let follows = |(at, (key, part)): &(usize, (&SortExpr, &Arc<KeyPart>))| {
+            let has_direction = key.asc == order[0].asc && (key.nulls_first == key.asc || !can_be_null(key));
+            is_part(&key.expr, part) && (*at == 0 || has_direction)
+        };
+        let order = order[..order.iter().zip(next).enumerate().take_while(follows).count()].to_vec();
+        Self { key, equal, from, to, pattern, order }
     }
 
     fn rank(&self) -> (usize, usize) {
         let is_prefix = self.pattern.is_some();
-        let limits = [self.from.is_some() || is_prefix, self.to.is_some() || is_prefix, self.is_ordered];
+        let limits = [!self.from.is_empty() || is_prefix, !self.to.is_empty() || is_prefix, !self.order.is_empty()];
         (self.equal.len(), limits.into_iter().filter(|has| *has).count())
+    }
+
+    /// The first values of `limits` that the key can use. One that had to be rounded is the last.
+    fn limits(&self, limits: &[Computed], parameters: &[ScalarValue]) -> Vec<ArrayRef> {
+        let mut values = Vec::new();
+        for (limit, part) in limits.iter().zip(&self.key.parts[self.equal.len()..]) {
+            let Some(given) = limit.value(parameters) else { break };
+            let Some(value) = converted(&given, part).filter(|value| value.is_valid(0)) else { break };
+            values.push(value);
+            if given.data_type().is_decimal() && *given.data_type() != part.data_type {
+                break;
+            }
+        }
+        values
     }
 
     /// All combinations of the equal values, with one array for each part. `None` if they are more than `count_max`.
@@ -252,25 +294,18 @@ fn is_key(view: &ViewHandle, key: &IndexKey) -> bool {
     view.key().is_some_and(|columns| key.has_columns(&columns))
 }
 
-fn limited(scan: &TableScan, steps: &Arc<RowSteps>) -> Option<Arc<dyn TableProvider>> {
-    let provider = source_as_provider(&scan.source).ok()?;
-    let limit = Some(Arc::clone(steps));
-    if let Some(view) = provider.downcast_ref::<ViewScan>() {
-        return Some(Arc::new(ViewScan { limit, ..view.clone() }));
-    }
-    Some(Arc::new(TopicScan { limit, ..provider.downcast_ref::<TopicScan>()?.clone() }))
-}
-
 /// The values that `condition` compares with constants, each with what it requires.
 fn tests_of(condition: &Expr, columns: &Schema, state: &dyn Session) -> Vec<(Expr, Test)> {
     let constant = |expr: &Expr| Computed::constant(expr, state);
     let test = |value: &Expr, test: Option<Test>| {
         Vec::from_iter(test.map(|test| (comparable_form(value.clone(), columns), test)))
     };
+    let limit =
+        |is_lower: bool, limit: &Expr| Some(Test::Limit { is_lower, limit: constant(limit)?, further: Vec::new() });
     let comparison = |value: &Expr, op: Option<Operator>, other: &Expr| match op.filter(|_| value.any_column_refs()) {
         Some(Operator::Eq) => test(value, constant(other).map(|other| Test::Equal(vec![other]))),
-        Some(Operator::Gt | Operator::GtEq) => test(value, constant(other).map(Test::From)),
-        Some(Operator::Lt | Operator::LtEq) => test(value, constant(other).map(Test::To)),
+        Some(Operator::Gt | Operator::GtEq) => test(value, limit(true, other)),
+        Some(Operator::Lt | Operator::LtEq) => test(value, limit(false, other)),
         _ => Vec::new(),
     };
 
@@ -281,7 +316,15 @@ fn tests_of(condition: &Expr, columns: &Schema, state: &dyn Session) -> Vec<(Exp
                 (Some((value, Test::Equal(first))), Some((other, Test::Equal(second)))) if value == other => {
                     vec![(value, Test::Equal([first, second].concat()))]
                 }
-                _ => Vec::new(),
+                _ => {
+                    let (is_lower, limits) = row_limits(condition).unwrap_or_default();
+                    let mut limits = limits
+                        .into_iter()
+                        .map_while(|(value, limit)| Some((comparable_form(value.clone(), columns), constant(limit)?)));
+                    let first = limits.next();
+                    let further = limits.collect();
+                    Vec::from_iter(first.map(|(value, limit)| (value, Test::Limit { is_lower, limit, further })))
+                }
             }
         }
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
@@ -309,6 +352,34 @@ fn tests_of(condition: &Expr, columns: &Schema, state: &dyn Session) -> Vec<(Exp
         }
         _ => Vec::new(),
     }
+}
+
+/// Recognizes a comparison of rows, which the planner and many applications write as `a > 1 OR a = 1 AND b > 2`. Returns
+/// whether it is a lower limit, and each value with its limit.
+fn row_limits(condition: &Expr) -> Option<(bool, Vec<(&Expr, &Expr)>)> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) = condition else {
+        let (value, op, limit) = compared(condition).filter(|(_, op, _)| *op != Operator::Eq)?;
+        return Some((matches!(op, Operator::Gt | Operator::GtEq), vec![(value, limit)]));
+    };
+
+    [(left, right), (right, left)].into_iter().find_map(|(decided, tied)| {
+        let (value, op, limit) = compared(decided).filter(|(_, op, _)| matches!(op, Operator::Lt | Operator::Gt))?;
+        let is_lower = op == Operator::Gt;
+        let terms = split_conjunction(tied);
+        terms.iter().find(|term| compared(term) == Some((value, Operator::Eq, limit)))?;
+
+        let further = terms.into_iter().filter_map(row_limits).filter(|(own, _)| *own == is_lower).take(1);
+        Some((is_lower, [(value, limit)].into_iter().chain(further.flat_map(|(_, limits)| limits)).collect()))
+    })
+}
+
+/// A comparison by `=` or by order, with the side that has columns first.
+fn compared(condition: &Expr) -> Option<(&Expr, Operator, &Expr)> {
+    use Operator::{Eq, Gt, GtEq, Lt, LtEq};
+    let Expr::BinaryExpr(BinaryExpr { left, op: op @ (Eq | Lt | LtEq | Gt | GtEq), right }) = condition else {
+        return None;
+    };
+    Some(if left.any_column_refs() { (left, *op, right) } else { (right, op.swap()?, left) })
 }
 
 /// Whether `value` is in the order of the bytes that the index has for `part`.

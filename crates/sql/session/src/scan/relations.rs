@@ -30,7 +30,6 @@ use daybook_view::{LogChunks, SnapshotError, TableHandle, ViewHandle};
 use crate::context::read_at::ReadAt;
 use crate::scan::as_of_removed_records::refuse_compacted_versions;
 use crate::scan::index_scan::read_range;
-use crate::scan::row_steps::RowSteps;
 use crate::scan::scan_error::snapshot_error;
 use crate::scan::stored_scan::StoredScan;
 use crate::scan::table_lookup::TableLookup;
@@ -50,8 +49,6 @@ pub(crate) struct TopicScan {
     pub stored: Option<TableHandle>,
     /// For a table without stored rows, the rows for whose invalid records the query fails.
     pub needed: NeededRows,
-    /// Set if the query needs only the first rows in an order.
-    pub limit: Option<Arc<RowSteps>>,
     /// Whether the query depends on the order of the log.
     pub is_in_order: bool,
     /// The cached columnar files that can replace the records of an append-only relation.
@@ -217,8 +214,6 @@ pub(crate) struct ViewScan {
     pub view: ViewHandle,
     /// Whether the user may learn the number of rows.
     pub reports_size: bool,
-    /// Set if the query needs only the first rows in an order.
-    pub limit: Option<Arc<RowSteps>>,
     pub at: Arc<ReadAt>,
 }
 
@@ -282,7 +277,7 @@ impl ViewScan {
         let at = self.at.lsn();
         let failed = |error: SnapshotError| DataFusionError::External(Box::new(snapshot_error(&error)));
         let schema = self.view.schema();
-        let range = || read_range(state, (&self.view, &self.at), at, (filters, self.limit.as_deref()));
+        let range = || read_range(state, (&self.view, &self.at), at, filters);
         let found = match self.lookup(filters).map_err(failed)? {
             None => range().map_err(failed)?.map(|rows| vec![rows]),
             found => found,

@@ -54,8 +54,7 @@ impl TopicScan {
             return Ok(None);
         }
 
-        // The transaction can hide any number of rows, so the first ones are not enough.
-        let mut scan = Self { limit: None, ..self.clone() };
+        let mut scan = self.clone();
         if let Some(in_log) = in_log {
             scan.relation = Arc::new(Relation::table(in_log));
             // The stored rows belong to the other envelope, so the records are decoded instead.

@@ -1,8 +1,7 @@
-//! Runs a *short plan*: a query whose inputs are a few rows, found by keys or in short ranges of indexes. It needs no
-//! physical plan of DataFusion.
+//! The executor for few rows. A *short plan* runs a query without a physical plan of DataFusion.
 //!
 //! A physical plan contains the read position and the values of the parameters, so each execution needs its own. Building
-//! one takes much longer than reading a few rows. A [`ShortPlan`] contains nothing of one execution or one session.
+//! one takes much longer than reading a few rows. A [`ShortPlan`] contains nothing of one execution.
 //!
 //! ```sql
 //! SELECT c.name, sum(i.price) FROM orders o JOIN customers c ON c.id = o.customer JOIN items i ON i.order_id = o.id
@@ -10,277 +9,270 @@
 //! ```
 //!
 //! This reads one order by its key (`read`). Each `join` then passes the keys of the rows so far to its other side, which
-//! gets them like a parameter. `grouping` computes the sum. Every node returns one batch, and the nodes run in the order
+//! gets them like a parameter. `grouping` computes the sum. Every *node* returns one batch, and the nodes run in the order
 //! of the plan. So an expression gets only the rows that a row policy below it allows.
 //!
-//! Invariant: a short plan reports no error, and has no effect. If anything fails or the rows are too many, it returns
-//! `None`, and the caller runs the physical plan.
+//! - `compile` turns a logical plan into nodes, and tells each which of its rows are wanted.
+//! - `read` has the stored relations, and `given_rows` the rows that are in memory already.
+//! - `first_rows` sorts and limits, and ends an ordered read early.
+//! - `expression` filters and projects, and `subquery` runs a subquery for each outer row.
+//! - `join`, `grouping`, `window` and `row_sets` have the other operators. `row_order` compares their rows.
 //!
-//! `RowSteps` (`row_steps.rs`) are the compiled filters, projections, sorts and limits above a node, and `is_step`
-//! recognizes these. `over_input` rewrites a condition for the input of such a step, if that is possible. `ReadAt` has
-//! the session's read position and its uncommitted writes.
+//! An execution has a budget of rows. When that is spent, or anything fails, it *gives up* with a [`Refusal`], and the
+//! caller runs the physical plan, which reports the error if there is one.
+//!
+//! Invariant: a short plan has had no effect when it gives up. A volatile function such as `nextval` can only be in the
+//! last projections, which [`ShortRows::finish`] computes, and whose errors are those of the query.
 
-mod equal_keys;
+mod compile;
+mod expression;
+mod first_rows;
+mod given_rows;
 mod grouping;
 mod join;
 mod read;
+mod refusal;
+mod row_order;
+mod row_sets;
+mod subquery;
+mod window;
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
-use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::compute::concat_batches;
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
-use datafusion::catalog::Session;
-use datafusion::common::ScalarValue;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::logical_expr::expr::Placeholder;
-use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use datafusion::common::{DataFusionError, ScalarValue};
+use datafusion::execution::SendableRecordBatchStream;
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use daybook_query::{QueryContext, on_expr, over_input, transform_plan, visit_plan_expressions};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use daybook_query::{NestedPlan, QueryContext, TimeCondition, check_interruption};
 use daybook_types::Lsn;
-use daybook_view::TableHandle;
+use daybook_view::LOOKUP_ROWS_MAX;
 
-use self::grouping::Grouping;
-use self::join::LookupJoin;
-use self::read::Read;
+use self::compile::{Compiler, ROWS_OF_PAGE, has_expression};
+use self::first_rows::Prefix;
+pub(crate) use self::refusal::Refusal;
+use self::subquery::Query;
 use crate::context::engine_context::EngineContext;
 use crate::context::read_at::ReadAt;
-use crate::scan::computed::{ONE_ROW, batch};
-use crate::scan::row_steps::{RowSteps, is_step};
+use crate::scan::computed::Computed;
 
-/// The most rows of one read or one join. For more rows, building a physical plan takes only a small part of the time.
-const ROWS_MAX: usize = 1024;
-/// Both orders of each join are tried, so the attempts grow exponentially with the joins.
-const ATTEMPTS_MAX: usize = 400;
+/// The budget of one execution: the rows that it reads, and that its joins make.
+const ROWS_MAX: usize = LOOKUP_ROWS_MAX;
+/// How often an execution waits for a table, and begins again.
+const WAITS_MAX: usize = 8;
 
-/// A compiled query that reads only by keys and indexes. It does not check privileges.
+type Outcome<T> = Result<T, Refusal>;
+
+/// A compiled query of few rows. It does not check privileges.
 #[derive(Debug)]
 pub(crate) struct ShortPlan {
     /// The types of `$1`, `$2`, …
     parameters: Vec<DataType>,
-    /// The scalar subqueries that have one value for the whole statement. Their values follow the parameters.
-    subqueries: Vec<Node>,
-    /// The number of parameters, subqueries and keys of joins.
-    value_count: usize,
-    root: Node,
-    reads: Vec<Arc<Read>>,
+    /// The type of `now()`, if its value follows the parameters.
+    clock: Option<DataType>,
+    query: Query,
+    /// The projections that can have effects, in the order in which they run.
+    effects: Vec<Projection>,
+    slots: Slots,
+    /// Whether it reads a table or a view by a key or an index.
+    pub uses_keys: bool,
+}
+
+/// Where and for which session a short plan runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading<'a> {
+    pub shared: &'a Arc<EngineContext>,
+    pub at: &'a Arc<ReadAt>,
+    pub lsn: Lsn,
+    /// The time of the transaction, if it has one.
+    pub now_ms: Option<i64>,
+    /// Whether the caller sends the notices for [`ReadAt::take_reports`].
+    pub sends_reports: bool,
+}
+
+/// The result of a short plan, before its effects.
+pub(crate) struct ShortRows {
+    rows: RecordBatch,
+    effects: Vec<Projection>,
+}
+
+#[derive(Debug)]
+struct Projection {
+    values: Vec<Computed>,
+    schema: SchemaRef,
+}
+
+/// The lengths of the lists in a [`Run`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Slots {
+    values: usize,
+    prefixes: usize,
+    work_tables: usize,
+}
+
+trait Operator: Debug + Send + Sync {
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch>;
 }
 
 #[derive(Debug)]
 struct Node {
-    source: Source,
-    steps: RowSteps,
+    operator: Box<dyn Operator>,
     /// About how many rows it reads.
     cost: u64,
-}
-
-#[derive(Debug)]
-enum Source {
-    Read(Arc<Read>),
-    Join(Box<LookupJoin>),
-    Grouping(Box<Grouping>),
-    Union(Vec<Node>, SchemaRef),
-    Constant(RecordBatch),
-}
-
-struct Compiler<'a> {
-    state: &'a dyn Session,
-    /// The values from this index on are the keys of joins.
-    first_join_value: usize,
-    value_count: usize,
-    attempts: usize,
+    /// The conditions that all its rows pass, because they have given its key.
+    applied: Vec<Expr>,
 }
 
 /// One execution.
-struct Run {
-    lsn: Lsn,
+struct Run<'a> {
+    reading: Reading<'a>,
+    /// The parameters, and then the results of subqueries, their arguments, and the keys of joins.
     values: Vec<ScalarValue>,
-    /// The rows of the only read, if the caller has found them.
-    found: Option<RecordBatch>,
+    prefixes: Vec<Prefix>,
+    /// For each recursive query, the rows of its last iteration.
+    work_tables: Vec<Option<RecordBatch>>,
+    rows_left: usize,
 }
 
 impl ShortPlan {
-    /// Compiles an optimized plan. Returns `None` unless a key or an index finds the rows of each of its scans. A plan with a
-    /// constant that fails is left to the physical planner, which reports it.
-    pub fn compile(plan: &LogicalPlan, parameters: &[FieldRef], context: &QueryContext) -> Option<Self> {
-        // The physical plan would repeat the effect of a function such as `nextval`.
-        if has_expression(plan, Expr::is_volatile_node) {
-            return None;
+    /// Compiles an optimized plan. `nested` gives the same query with separate subqueries, if it has that form. It gets
+    /// the number of parameters. A plan with a constant that fails is left to the physical planner, which reports it.
+    pub fn compile(
+        plan: &LogicalPlan,
+        nested: &dyn Fn(usize) -> Option<NestedPlan>,
+        (parameters, clock): (Vec<DataType>, Option<DataType>),
+        context: &QueryContext,
+    ) -> Outcome<Self> {
+        if has_expression(plan, |part| TimeCondition::of(part).is_some()) {
+            return Err(Refusal::Operator);
+        }
+        let (pure, effects) = without_effects(plan, context)?;
+
+        let parameter_count = parameters.len() + usize::from(clock.is_some());
+        let mut best = Compiler::new(context, parameter_count, &[]).finish(pure);
+        if effects.is_empty()
+            && !best.as_ref().is_ok_and(|(query, ..)| query.cost() <= ROWS_OF_PAGE)
+            && let Some(nested) = nested(parameter_count)
+            && let Ok(other) = Compiler::new(context, nested.parameter_count, &nested.subqueries).finish(&nested.main)
+            && !best.as_ref().is_ok_and(|(query, ..)| query.cost() <= other.0.cost())
+        {
+            best = Ok(other);
         }
 
-        let (main, subqueries) = without_subqueries(plan, parameters.len())?;
-        let first_join_value = parameters.len() + subqueries.len();
-        let mut compiler =
-            Compiler { state: context.state(), first_join_value, value_count: first_join_value, attempts: 0 };
-        let root = compiler.node(&main, Vec::new())?;
-        let subqueries = subqueries.iter().map(|plan| compiler.node(plan, Vec::new())).collect::<Option<Vec<_>>>()?;
+        let (query, slots, uses_keys) = best?;
+        context.check_constants(plan).map_err(|_| Refusal::Failure)?;
+        Ok(Self { parameters, clock, query, effects, slots, uses_keys })
+    }
 
-        let mut reads = Vec::new();
-        subqueries.iter().chain([&root]).for_each(|node| node.add_reads(&mut reads));
-        if reads.is_empty() || context.check_constants(plan).is_err() {
-            return None;
+    /// Runs the plan, and waits for the tables that have not reached the position.
+    pub async fn rows(&self, reading: Reading<'_>, parameters: &[ScalarValue]) -> Outcome<ShortRows> {
+        for _ in 0..WAITS_MAX {
+            match self.rows_now(reading, parameters) {
+                Err(Refusal::Behind(table)) => table.reach_rows(reading.lsn).await?,
+                outcome => return outcome,
+            }
         }
-
-        let parameters = parameters.iter().map(|field| field.data_type().clone()).collect();
-        Some(Self { parameters, subqueries, value_count: compiler.value_count, root, reads })
+        Err(Refusal::Unreadable)
     }
 
-    /// The tables that must have reached the position.
-    pub fn tables(&self) -> impl Iterator<Item = &TableHandle> {
-        self.reads.iter().filter_map(|read| read.table())
-    }
-
-    /// The query's rows as of `lsn`, without the writes of any open transaction.
-    pub fn stored_rows(&self, lsn: Lsn, parameters: &[ScalarValue]) -> Option<RecordBatch> {
-        self.run(Run { lsn, values: self.values(parameters)?, found: None })
-    }
-
-    /// The query's rows at the position of a session that writes. It does not wait for the stored rows of a table.
-    pub async fn rows_with_writes(
-        &self,
-        shared: &Arc<EngineContext>,
-        at: &Arc<ReadAt>,
-        parameters: &[ScalarValue],
-    ) -> Option<RecordBatch> {
-        let values = self.values(parameters)?;
-        let found = match &self.reads[..] {
-            [only] if self.subqueries.is_empty() => only.rows_with_writes(shared, at, &values).await,
-            _ => None,
+    /// Like [`Self::rows`], but gives up instead of waiting.
+    pub fn rows_now(&self, reading: Reading<'_>, parameters: &[ScalarValue]) -> Outcome<ShortRows> {
+        let mut run = Run {
+            reading,
+            values: self.values(parameters, reading.now_ms)?,
+            prefixes: vec![Prefix::default(); self.slots.prefixes],
+            work_tables: vec![None; self.slots.work_tables],
+            rows_left: ROWS_MAX,
         };
-        if found.is_none() && self.reads.iter().any(|read| read.is_written(at)) {
-            return None;
-        }
-        self.run(Run { lsn: at.lsn(), values, found })
+        let rows = self.query.rows(&mut run)?;
+
+        let bind = |projection: &Projection| {
+            let values = projection.values.iter().map(|value| value.bind(&run.values)).collect::<Option<_>>()?;
+            Some(Projection { values, schema: Arc::clone(&projection.schema) })
+        };
+        Ok(ShortRows { rows, effects: self.effects.iter().map(bind).collect::<Option<_>>().ok_or(Refusal::Failure)? })
     }
 
-    /// Records which keys and indexes it reads, so that EXPLAIN can show them. The lookup of one row needs no explanation.
-    pub fn note_indexes(&self, at: &ReadAt) {
-        if !matches!(&self.root.source, Source::Read(read) if read.range.is_none() && self.subqueries.is_empty()) {
-            self.reads.iter().for_each(|read| at.note_index(&read.view, read.range.as_ref().map(|range| &*range.key)));
+    fn values(&self, parameters: &[ScalarValue], now_ms: Option<i64>) -> Outcome<Vec<ScalarValue>> {
+        let mut values = Vec::with_capacity(self.slots.values);
+        for (value, kind) in
+            parameters.get(..self.parameters.len()).ok_or(Refusal::Failure)?.iter().zip(&self.parameters)
+        {
+            values.push(with_type(value.clone(), kind)?);
         }
-    }
-
-    fn values(&self, parameters: &[ScalarValue]) -> Option<Vec<ScalarValue>> {
-        let mut values = Vec::with_capacity(self.value_count);
-        for (value, kind) in parameters.get(..self.parameters.len())?.iter().zip(&self.parameters) {
-            values.push(if value.data_type() == *kind { value.clone() } else { value.cast_to(kind).ok()? });
+        if let Some(DataType::Timestamp(_, zone)) = &self.clock {
+            let now_us = now_ms.map_or_else(daybook_world::RealClock::now_us, |now_ms| now_ms.saturating_mul(1000));
+            values.push(ScalarValue::TimestampMicrosecond(Some(now_us), zone.clone()));
         }
-        values.resize(self.value_count, ScalarValue::Null);
-        Some(values)
-    }
-
-    fn run(&self, mut run: Run) -> Option<RecordBatch> {
-        for (subquery, at) in self.subqueries.iter().zip(self.parameters.len()..) {
-            let rows = subquery.rows(&mut run)?;
-            let column = rows.columns().first()?;
-            run.values[at] = match rows.num_rows() {
-                0 => ScalarValue::try_new_null(column.data_type()).ok()?,
-                1 => ScalarValue::try_from_array(column, 0).ok()?,
-                _ => return None,
-            };
-        }
-        self.root.rows(&mut run)
+        values.resize(self.slots.values, ScalarValue::Null);
+        Ok(values)
     }
 }
 
-impl Compiler<'_> {
-    /// `terms` are true for each row of `plan` that is needed. They only select keys, and are never computed for a row.
-    fn node(&mut self, plan: &LogicalPlan, mut terms: Vec<Expr>) -> Option<Node> {
-        self.attempts += 1;
-        if self.attempts > ATTEMPTS_MAX {
-            return None;
-        }
+impl ShortRows {
+    /// The rows of the query, unless they need [`Self::finish`].
+    pub fn without_effects(&self) -> Option<&RecordBatch> {
+        self.effects.is_empty().then_some(&self.rows)
+    }
 
-        let mut base = plan;
-        while is_step(base) {
-            terms = terms.into_iter().filter_map(|term| over_input(term, base)).collect();
-            if let LogicalPlan::Filter(filter) = base {
-                terms.extend(split_conjunction(&filter.predicate).into_iter().cloned());
+    /// Computes the last projections.
+    pub fn finish(self) -> Result<RecordBatch, DataFusionError> {
+        self.effects.into_iter().try_fold(self.rows, |rows, Projection { values, schema }| {
+            if rows.num_rows() == 0 {
+                return Ok(RecordBatch::new_empty(schema));
             }
-            base = base.inputs()[0];
-        }
+            let columns = values.iter().map(|value| value.evaluate_bound(&rows)).collect::<Result<_, _>>()?;
+            let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+            Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
+        })
+    }
 
-        let (source, cost) = match base {
-            LogicalPlan::TableScan(scan) => return self.read(plan, scan, terms),
-            LogicalPlan::Join(join) => self.join(join, &terms)?,
-            LogicalPlan::Aggregate(aggregate) => self.grouping(aggregate, terms)?,
-            LogicalPlan::Union(union) => {
-                let inputs = union.inputs.iter().map(|input| self.node(input, Vec::new()));
-                let inputs = inputs.collect::<Option<Vec<_>>>()?;
-                let cost = inputs.iter().map(|input| input.cost).fold(0, u64::saturating_add);
-                (Source::Union(inputs, Arc::clone(union.schema.inner())), cost)
-            }
-            LogicalPlan::EmptyRelation(empty) if !empty.produce_one_row => {
-                (Source::Constant(RecordBatch::new_empty(Arc::clone(empty.schema.inner()))), 1)
-            }
-            LogicalPlan::EmptyRelation(empty) if empty.schema.fields().is_empty() => {
-                (Source::Constant(ONE_ROW.clone()), 1)
-            }
-            _ => return None,
-        };
-        Some(Node { source, steps: RowSteps::compile(plan, self.state, &|_| false)?, cost })
+    /// The effects happen when the stream is read.
+    pub fn into_stream(self) -> SendableRecordBatchStream {
+        let schema = self.effects.last().map_or_else(|| self.rows.schema(), |last| Arc::clone(&last.schema));
+        let rows = futures::stream::iter(std::iter::once_with(move || self.finish()));
+        Box::pin(RecordBatchStreamAdapter::new(schema, rows))
     }
 }
 
 impl Node {
-    fn rows(&self, run: &mut Run) -> Option<RecordBatch> {
-        let rows = match &self.source {
-            Source::Read(read) => run.found.take().or_else(|| read.rows(run, &self.steps))?,
-            Source::Join(join) => join.rows(run)?,
-            Source::Grouping(grouping) => grouping.rows(run)?,
-            Source::Union(inputs, schema) => {
-                let renamed = |input: &Node| {
-                    let rows = input.rows(run)?;
-                    batch(schema, rows.columns().iter().cloned().map(Some), rows.num_rows())
-                };
-                concat_batches(schema, &inputs.iter().map(renamed).collect::<Option<Vec<_>>>()?).ok()?
-            }
-            Source::Constant(rows) => rows.clone(),
-        };
-        self.steps.apply(rows, &run.values)
+    fn new(operator: impl Operator + 'static, cost: u64) -> Self {
+        Self { operator: Box::new(operator), cost, applied: Vec::new() }
     }
 
-    fn add_reads(&self, reads: &mut Vec<Arc<Read>>) {
-        match &self.source {
-            Source::Read(read) => reads.push(Arc::clone(read)),
-            Source::Join(join) => [&join.outer.node, &join.inner.node].iter().for_each(|side| side.add_reads(reads)),
-            Source::Grouping(grouping) => grouping.input.add_reads(reads),
-            Source::Union(inputs, _) => inputs.iter().for_each(|input| input.add_reads(reads)),
-            Source::Constant(_) => {}
-        }
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        self.operator.rows(run)
     }
 }
 
-/// Replaces each scalar subquery that has no outer references by a parameter, from the index `first` on. Returns the plan
-/// and the subqueries, each of which can use the earlier ones.
-fn without_subqueries(plan: &LogicalPlan, first: usize) -> Option<(LogicalPlan, Vec<Arc<LogicalPlan>>)> {
-    let mut subqueries = Vec::new();
-    if !has_expression(plan, |part| matches!(part, Expr::ScalarSubquery(_))) {
-        return Some((plan.clone(), subqueries));
+impl Run<'_> {
+    /// Takes `rows` from the budget.
+    fn spend(&mut self, rows: usize) -> Outcome<()> {
+        check_interruption().map_err(|_| Refusal::Failure)?;
+        self.rows_left = self.rows_left.checked_sub(rows).ok_or(Refusal::TooManyRows)?;
+        Ok(())
     }
-
-    let mut replace = |part: Expr| {
-        let Expr::ScalarSubquery(own) = &part else { return Ok(Transformed::no(part)) };
-        let Some(field) = own.subquery.schema().fields().first().filter(|_| own.outer_ref_columns.is_empty()) else {
-            return Ok(Transformed::no(part));
-        };
-        subqueries.push(Arc::clone(&own.subquery));
-        let field = Arc::new(Field::clone(field).with_nullable(true));
-        Ok(Transformed::yes(parameter(first + subqueries.len() - 1, Some(field))))
-    };
-    let replaced = transform_plan(plan.clone(), &mut |node| {
-        node.map_expressions(on_expr(&mut |expr| expr.transform_up(on_expr(&mut replace))))
-    });
-    Some((replaced.ok()?.data, subqueries))
 }
 
-fn parameter(index: usize, field: Option<FieldRef>) -> Expr {
-    Expr::Placeholder(Placeholder::new_with_field(format!("${}", index + 1), field))
+/// Separates the projections at the top of `plan` from the rest, as far as that has volatile functions.
+fn without_effects<'p>(
+    mut plan: &'p LogicalPlan,
+    context: &QueryContext,
+) -> Outcome<(&'p LogicalPlan, Vec<Projection>)> {
+    let mut effects = Vec::new();
+    while has_expression(plan, Expr::is_volatile_node) {
+        let LogicalPlan::Projection(projection) = plan else { return Err(Refusal::Volatile) };
+        plan = &projection.input;
+
+        let values = projection.expr.iter().map(|value| Computed::compile(value, plan.schema(), context.state()));
+        let values = values.collect::<Option<_>>().ok_or(Refusal::Volatile)?;
+        effects.insert(0, Projection { values, schema: Arc::clone(projection.schema.inner()) });
+    }
+    Ok((plan, effects))
 }
 
-fn has_expression(plan: &LogicalPlan, is_wanted: fn(&Expr) -> bool) -> bool {
-    let search = visit_plan_expressions(plan, &mut |_, part| {
-        Ok(if is_wanted(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    });
-    !matches!(search, Ok(TreeNodeRecursion::Continue | TreeNodeRecursion::Jump))
+fn with_type(value: ScalarValue, kind: &DataType) -> Outcome<ScalarValue> {
+    Ok(if value.data_type() == *kind { value } else { value.cast_to(kind)? })
 }

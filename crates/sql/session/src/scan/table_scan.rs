@@ -28,12 +28,12 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_handle::Cut;
 use daybook_query::SqlError;
 use daybook_table::write::{KeySet, WritableTable};
-use daybook_table::{RelationTable, TableDefinition, Uncommitted};
+use daybook_table::{Relation, RelationTable, TableDefinition, Uncommitted};
 use daybook_text::sqlstate;
 use daybook_view::{ScanParts, SnapshotError, TableHandle};
 use futures::{StreamExt, TryStreamExt};
 
-use crate::context::read_at::lacks_offsets;
+use crate::context::read_at::{ReadAt, lacks_offsets};
 use crate::scan::as_of_removed_records::last_loss;
 use crate::scan::index_scan::read_range;
 use crate::scan::relations::TopicScan;
@@ -107,7 +107,7 @@ impl TopicScan {
 
         // A value that does not fit its column (an *unfit* one) fails the scan only if the query reads that column.
         let table = &table.with_rows(|rows| rows.reading_only(projection));
-        let stored = match self.stored_rows(state, table, (keys.as_deref(), filters), own.is_some()).await {
+        let stored = match self.stored_rows(state, table, (keys.as_deref(), filters)).await {
             Ok(stored) => stored,
             // The table no longer retains the position, or has applied it in one step together with later entries.
             Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
@@ -133,7 +133,7 @@ impl TopicScan {
             Err(error @ SnapshotError::Unfit { .. }) => return Err(external(table_error(&definition.name, error))),
             Err(_) => return self.fall_back_to_replay(definition, "it was dropped"),
         };
-        self.report_omitted(table);
+        report_omitted(&self.at, &self.relation, table);
 
         // The rows that the transaction has replaced are recognized by their keys, which the query may not select. So
         // all columns are read then.
@@ -172,25 +172,21 @@ impl TopicScan {
         }
     }
 
-    /// Waits for the position, and reads by `keys`, else by an index, else all rows. `self.limit` is set if the query
-    /// needs only the first rows in an order. It is ignored with `has_own_rows`, because the transaction can hide any
-    /// number of them.
+    /// Waits for the position, and reads by `keys`, else by an index, else all rows.
     async fn stored_rows(
         &self,
         state: &dyn Session,
         table: &TableHandle,
         (keys, filters): (Option<&[ArrayRef]>, &[Expr]),
-        has_own_rows: bool,
     ) -> Result<StoredRows, SnapshotError> {
         let at = self.at.lsn();
-        let limit = self.limit.as_deref().filter(|_| !has_own_rows);
         let read = || {
             if let Some(keys) = keys {
                 let rows = table.lookup(at, keys)?;
                 self.at.note_index(&table.rows, None);
                 return Ok(StoredRows::Found(rows));
             }
-            match read_range(state, (&table.rows, &self.at), at, (filters, limit))? {
+            match read_range(state, (&table.rows, &self.at), at, filters)? {
                 Some(rows) => Ok(StoredRows::Found(vec![rows])),
                 None => Ok(StoredRows::All(table.rows.scan_parts(at, state.config().target_partitions())?)),
             }
@@ -242,21 +238,19 @@ impl TopicScan {
         let rows = replay.scan(state, None, &[], None).await?;
         Ok(OwnRows { table: Arc::clone(table), keys: keys.map_err(external)?, rows })
     }
+}
 
-    /// Records, for a notice to the client, how many records are not in the rows: those that the table has *rejected*
-    /// as invalid, and those that are *superseded* by a record with the same key in another partition.
-    fn report_omitted(&self, table: &TableHandle) {
-        let (mut records, superseded) = table.counts();
-        if records.rejected == 0 && superseded == 0 {
-            return;
-        }
-
-        let cut = self.at.cut();
-        records
-            .first_rejected
-            .take_if(|first| cut.partition(first.partition).is_none_or(|cut| first.offset >= cut.end));
-        self.at.stored_report(&self.relation).set_table(records, superseded);
+/// Records, for a notice to the client, how many records are not in the rows: those that the table has *rejected* as
+/// invalid, and those that are *superseded* by a record with the same key in another partition.
+pub(crate) fn report_omitted(at: &ReadAt, relation: &Relation, table: &TableHandle) {
+    let (mut records, superseded) = table.counts();
+    if records.rejected == 0 && superseded == 0 {
+        return;
     }
+
+    let cut = at.cut();
+    records.first_rejected.take_if(|first| cut.partition(first.partition).is_none_or(|cut| first.offset >= cut.end));
+    at.stored_report(relation).set_table(records, superseded);
 }
 
 impl PartitionStream for WithOwnRows {

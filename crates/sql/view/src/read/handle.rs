@@ -32,8 +32,9 @@ use crate::read::snapshot::{Snapshot, SnapshotRows};
 use crate::relation::changelog::ChangelogProgress;
 use crate::relation::links::Role;
 use crate::relation::{Stop, StoredRelation};
+use crate::state::State;
 use crate::state::failing_rows::{FailingRow, LISTED_MAX};
-use crate::state::index::IndexKey;
+use crate::state::index::{IndexKey, LOOKUP_BYTES_MAX};
 use crate::state::sink_outbox::Outbox;
 use crate::types::error::SnapshotError;
 use crate::types::invalid_and_late_records::{RejectedRecord, RejectedSummary};
@@ -163,6 +164,32 @@ impl ViewHandle {
         let view = self.shared.version_at(at)?;
         let snapshot = Snapshot::of_current_state(&view, at)?.rows()?;
         self.needed.check(&view, at, None).map(|()| snapshot)
+    }
+
+    /// Whether it has so few rows that [`Self::all_if_few`] is faster than a parallel scan.
+    pub fn has_few_rows(&self) -> bool {
+        self.shared.states.recent().is_none_or(|published| has_few_rows(&published, published.result.count()))
+    }
+
+    /// These `columns` of the rows as of exactly `at`. `None` unless they are few.
+    pub fn all_if_few(&self, at: Lsn, columns: &[usize]) -> Result<Option<Vec<RecordBatch>>, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        let snapshot = Snapshot::at(&view, at)?;
+        if !has_few_rows(&snapshot.state, snapshot.state.result.count().max(snapshot.count()?)) {
+            return Ok(None);
+        }
+
+        let rows = snapshot.rows()?;
+        drop(snapshot);
+        self.needed.check(&view, at, None)?;
+        rows.project(columns.to_vec()).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// The number of rows as of exactly `at`.
+    pub fn count_at(&self, at: Lsn) -> Result<u64, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        let count = Snapshot::at(&view, at)?.count()?;
+        self.needed.check(&view, at, None).map(|()| count)
     }
 
     /// Looks up the rows with this key as of exactly `at`, without a scan. Returns `None` if the view has no key with
@@ -391,4 +418,11 @@ impl Drop for TemporaryView {
         self.handle.shared.requests.set_stop(Stop::Drop);
         self.handle.shared.set_state(ViewState::Dropped);
     }
+}
+
+/// A relation with few rows is far from getting a chunk in the column cache. By default, it has up to 4,096 rows.
+fn has_few_rows(state: &State, count: u64) -> bool {
+    const FEW_ROWS_PER_CHUNK: usize = 32;
+    count <= (state.chunks.cache.options().chunk_rows / FEW_ROWS_PER_CHUNK) as u64
+        && state.result.total_bytes() <= LOOKUP_BYTES_MAX as u64
 }

@@ -1,5 +1,5 @@
 //! Reads the rows of a table or view whose key or indexed values are in a range, without scanning all rows. Queries
-//! call `ViewHandle::range` for this.
+//! call `ViewHandle::ranges` for this.
 //!
 //! For example, a query has `WHERE shop = 7 AND at >= '2026-01-01' ORDER BY at LIMIT 10`, and the table has an index on
 //! `(shop, at)`. Its `KeyRange` has `equal` = 7, `from` = that date, and asks for the `first` 10 rows. The read then
@@ -8,7 +8,7 @@
 //! 1. It encodes these values like the stored keys. Arrow's row format sorts like the values, begins a NULL with the
 //!    byte 0, and puts the columns one after another, so a range of values is a range of bytes.
 //! 2. It merges the entries on disk in that range with those in memory that have `changed` since the last checkpoint.
-//! 3. It undoes the changes after the LSN of the query (`later`), and stops when 10 rows have passed its conditions.
+//! 3. It undoes the changes after the LSN of the query (`later`), and stops after 10 rows.
 //!
 //! The result has at least the requested rows, and the query filters and sorts them. The read holds the lock on the
 //! published rows and indexes, so it gives up if there are too many rows, and the query scans instead.
@@ -18,12 +18,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
-use datafusion::arrow::compute::concat_batches;
 use datafusion::arrow::datatypes::Field;
 use datafusion::arrow::row::{RowConverter, SortField};
 use daybook_kv::TablesError;
 use daybook_table::primary_key_values;
 use daybook_types::Lsn;
+use hashbrown::{HashMap, HashSet};
 
 use crate::read::handle::ViewHandle;
 use crate::read::snapshot::Snapshot;
@@ -34,8 +34,6 @@ use crate::state::result::Rows;
 use crate::store::row_codec::{STORAGE_KEY_BYTES_MAX, key_values, storage_key_of};
 use crate::types::error::SnapshotError;
 
-/// If the first rows do not pass the conditions of the query, at least this many more are tested at once.
-const TESTED_ROWS_MIN: usize = 32;
 /// A range is compared with all rows that have changed since the last checkpoint. Beyond this number, it asks for one.
 const UNSTORED_ROWS_MAX: usize = 2048;
 
@@ -46,24 +44,26 @@ pub struct KeyRange<'a> {
     pub key: &'a IndexKey,
     /// The values of the first parts. The arrays have the same length, and each of their rows is looked up.
     pub equal: Vec<ArrayRef>,
-    /// The limits of the next part, which are included. Each has one element.
-    pub from: Option<ArrayRef>,
-    pub to: Option<ArrayRef>,
-    /// If set, only the first rows in the order of that next part are needed. `equal` must then have one row at most.
-    pub first: Option<FirstRows<'a>>,
-    /// The read holds the lock of the relation, so it ends without a result after this many rows.
-    pub rows_max: usize,
+    /// The limits of the next parts, which are compared like a row, and are included. Each array has one element.
+    pub from: Vec<ArrayRef>,
+    pub to: Vec<ArrayRef>,
+    /// If set, only the first rows are read. They are in the order of the next parts for each row of `equal`.
+    pub first: Option<FirstRows>,
 }
 
 /// Limits a lookup to the first rows in the order of its key.
-pub struct FirstRows<'a> {
+#[derive(Clone, Copy, Debug)]
+pub struct FirstRows {
     pub count: usize,
     pub is_descending: bool,
     pub has_nulls_first: bool,
-    /// Whether all rows with the value of the last one are needed, because other columns decide their order.
-    pub needs_ties: bool,
-    /// The number of rows that pass the conditions of the query. `None` if they fail.
-    pub passing: &'a dyn Fn(&RecordBatch) -> Option<usize>,
+}
+
+/// What a read of ranges has found.
+pub struct RangeRows {
+    pub rows: RecordBatch,
+    /// If the read has ended early, the index of the last of the first rows. Those after it are in no order.
+    pub last: Option<usize>,
 }
 
 /// A key of the result or of an index, without the prefix of the index, and its rows.
@@ -79,46 +79,84 @@ struct KeyEncoder<'a> {
 
 /// The rows that were read so far, each as often as it existed at the LSN of the read.
 struct Found {
-    /// Those that were tested.
-    decoded: Vec<RecordBatch>,
     rows: Vec<Box<[u8]>>,
-    /// How many more rows it may take.
-    room: usize,
+    rows_max: usize,
     bytes: usize,
     /// The changes after that LSN.
-    later: hashbrown::HashMap<Box<[u8]>, i64>,
+    later: HashMap<Box<[u8]>, i64>,
+    /// The different rows, if the ranges can overlap.
+    seen: Option<HashSet<Box<[u8]>>>,
+    last: Option<usize>,
 }
 
 impl ViewHandle {
     /// At least the rows of `range` at exactly `at`, in no order. `None` if the caller has to scan.
-    pub fn range(&self, at: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
+    pub fn range(&self, at: Lsn, range: KeyRange<'_>, rows_max: usize) -> Result<Option<RecordBatch>, SnapshotError> {
+        Ok(self.ranges(at, &[range], None, rows_max)?.map(|found| found.rows))
+    }
+
+    /// Like [`Self::range`] for the rows that are in any of `ranges`, with only these `columns`. The read holds the
+    /// lock of the relation, so it ends without a result after `rows_max` rows.
+    pub fn ranges(
+        &self,
+        at: Lsn,
+        ranges: &[KeyRange<'_>],
+        columns: Option<&[usize]>,
+        rows_max: usize,
+    ) -> Result<Option<RangeRows>, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let rows = Snapshot::at(&view, at)?.range(range)?;
+        let rows = Snapshot::at(&view, at)?.ranges(ranges, columns, rows_max)?;
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
-    /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`.
-    pub fn latest_range(&self, earliest: Lsn, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
+    /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`, and for any number of rows.
+    pub fn latest_range(&self, earliest: Lsn, range: KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let snapshot = Snapshot::latest(&self.shared, earliest)?;
         self.shared.check_failure(snapshot.lsn)?;
-        snapshot.range(range)
+        Ok(snapshot.ranges(&[range], None, usize::MAX)?.map(|found| found.rows))
     }
 }
 
 impl Snapshot<'_> {
-    fn range(&self, range: &KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
+    fn ranges(
+        &self,
+        ranges: &[KeyRange<'_>],
+        columns: Option<&[usize]>,
+        rows_max: usize,
+    ) -> Result<Option<RangeRows>, SnapshotError> {
+        let later = self.weights_after(&|_| true)?;
+        let seen = (ranges.len() > 1).then(HashSet::new);
+        let mut found = Found { rows: Vec::new(), rows_max, bytes: 0, later, seen, last: None };
+        for range in ranges {
+            let Some(entries) = self.entries(range, rows_max) else { return Ok(None) };
+            if !found.read(entries, range.first).map_err(|error| self.unreadable(error))? {
+                return Ok(None);
+            }
+        }
+
+        // These were deleted after the LSN, so no entry has them.
+        let deleted = std::mem::take(&mut found.later).into_iter().map(|(row, grown)| (row, -grown));
+        if !found.add(deleted.collect()) {
+            return Ok(None);
+        }
+
+        let encoded = found.rows.iter().map(|row| &row[..]);
+        let rows = match columns {
+            Some(columns) => self.state.codec.decode_columns(encoded.collect(), columns),
+            None => self.state.codec.decode(encoded),
+        };
+        Ok(Some(RangeRows { rows: rows.map_err(|error| self.unreadable(error))?, last: found.last }))
+    }
+
+    /// `None` if the index is not complete, or cannot have the values of `range`.
+    fn entries<'s>(&'s self, range: &KeyRange<'s>, rows_max: usize) -> Option<Entries<'s>> {
         let published = &*self.state;
         let StoredRelation { key, schema, is_table, .. } = &**self.relation;
         let is_key = key.as_deref().is_some_and(|key| range.key.has_columns(key));
         let primary_key = key.iter().flatten().filter(|_| is_key && *is_table);
         let encoder = KeyEncoder { primary_key: primary_key.map(|column| schema.field(*column)).collect() };
-        let Some(prefixes) = range.prefixes(&encoder).filter(|_| is_key || published.indexes.has(range.key)) else {
-            return Ok(None);
-        };
-        let Some(parts) = prefixes.iter().map(|prefix| range.bytes(&encoder, prefix)).collect::<Option<Vec<_>>>()
-        else {
-            return Ok(None);
-        };
+        let prefixes = range.prefixes(&encoder).filter(|_| is_key || published.indexes.has(range.key))?;
+        let parts = prefixes.iter().map(|prefix| range.bytes(&encoder, prefix)).collect::<Option<Vec<_>>>()?;
 
         let is_lookup = range.equal.len() == range.key.parts.len();
         if !is_lookup && published.result.dirty_count() > UNSTORED_ROWS_MAX {
@@ -126,39 +164,26 @@ impl Snapshot<'_> {
         }
 
         let parts = parts.into_iter().flatten();
-        let is_descending = range.first.as_ref().is_some_and(|first| first.is_descending);
+        let is_descending = range.first.is_some_and(|first| first.is_descending);
         // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
-        let entries: Entries<'_> = if let Some(index) = published.indexes.prefix_of(range.key).filter(|_| !is_key) {
-            let entries = parts.flat_map(|part| of_index(published, index, part, is_descending));
-            let Some(entries) = with_rows(published, entries, range) else { return Ok(None) };
-            entries
+        if let Some(index) = published.indexes.prefix_of(range.key).filter(|_| !is_key) {
+            let entries = parts.flat_map(move |part| of_index(published, index, part, is_descending));
+            with_rows(published, entries, range.first.is_none().then_some(rows_max))
         } else if is_lookup {
-            Box::new(parts.map(|part| published.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()))))
+            let rows = |part: Keys| published.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()));
+            Some(Box::new(parts.map(rows)))
         } else {
-            of_key(published, parts.collect(), is_descending)
-        };
-
-        let later = self.weights_after(&|_| true)?;
-        let found = Found { decoded: Vec::new(), rows: Vec::new(), room: range.rows_max, bytes: 0, later };
-        let prefix = prefixes.first().map_or(&[][..], Vec::as_slice);
-        let Some(mut found) =
-            found.read(published, range, &encoder, prefix, entries).map_err(|error| self.unreadable(error))?
-        else {
-            return Ok(None);
-        };
-
-        if !found.rows.is_empty() {
-            let rows = published.codec.decode(found.rows.iter().map(|row| &row[..]));
-            found.decoded.push(rows.map_err(|error| self.unreadable(error))?);
-        }
-        match &found.decoded[..] {
-            [only] => Ok(Some(only.clone())),
-            all => concat_batches(published.codec.schema(), all).map(Some).map_err(|error| self.unreadable(error)),
+            Some(of_key(published, parts.collect(), is_descending))
         }
     }
 }
 
-impl KeyRange<'_> {
+impl<'a> KeyRange<'a> {
+    /// The rows that have one of the rows of `equal` in the first parts of `key`.
+    pub fn of_values(key: &'a IndexKey, equal: Vec<ArrayRef>) -> Self {
+        Self { key, equal, from: Vec::new(), to: Vec::new(), first: None }
+    }
+
     /// The bytes of the rows of `equal`, ascending and without duplicates.
     fn prefixes(&self, encoder: &KeyEncoder<'_>) -> Option<Vec<Vec<u8>>> {
         if self.equal.is_empty() {
@@ -168,7 +193,6 @@ impl KeyRange<'_> {
         let mut prefixes = encoder.encode(&self.equal, 0)?;
         prefixes.sort_unstable();
         prefixes.dedup();
-        assert!(self.first.is_none() || prefixes.len() <= 1, "the first rows are those of one range");
         Some(prefixes)
     }
 
@@ -181,19 +205,15 @@ impl KeyRange<'_> {
         }
 
         let with = |rest: &[u8]| Some([prefix, rest].concat()).filter(|key| key.len() <= STORAGE_KEY_BYTES_MAX);
-        let with_value =
-            |value: &ArrayRef| with(&encoder.encode(std::slice::from_ref(value), self.equal.len())?.pop()?);
+        let with_values = |values: &[ArrayRef]| with(&encoder.encode(values, self.equal.len())?.pop()?);
         // A value that is not NULL begins with a byte from 1 on, and below 255. Without any limits, the NULLs are read
         // too, as a range of their own, because the query can sort them first or last.
-        let from = self.from.as_ref().map_or_else(|| with(&[1]), with_value)?;
-        let to = self.to.as_ref().map_or_else(|| with(&[u8::MAX]), |to| successor(with_value(to)?))?;
+        let from = if self.from.is_empty() { with(&[1]) } else { with_values(&self.from) }?;
+        let to = if self.to.is_empty() { with(&[u8::MAX]) } else { successor(with_values(&self.to)?) }?;
 
         let mut parts = Vec::from([from..to]);
-        if self.from.is_none() && self.to.is_none() {
-            parts.insert(
-                usize::from(self.first.as_ref().is_some_and(|first| !first.has_nulls_first)),
-                with(&[0])?..with(&[1])?,
-            );
+        if self.from.is_empty() && self.to.is_empty() {
+            parts.insert(usize::from(self.first.is_some_and(|first| !first.has_nulls_first)), with(&[0])?..with(&[1])?);
         }
         Some(parts)
     }
@@ -217,67 +237,35 @@ impl KeyEncoder<'_> {
 }
 
 impl Found {
-    /// `None` if the rows are too many, or if the first rows cannot be determined.
-    fn read(
-        mut self,
-        published: &State,
-        range: &KeyRange<'_>,
-        encoder: &KeyEncoder<'_>,
-        prefix: &[u8],
-        mut entries: Entries<'_>,
-    ) -> Result<Option<Self>, TablesError> {
-        let mut passed = 0;
-        // Once there are enough rows: the beginning of the keys that are still needed.
-        let mut tie = None::<Vec<u8>>;
-        while let Some((key, rows)) = entries.next().transpose()? {
-            if tie.as_ref().is_some_and(|tie| !key.starts_with(tie)) {
-                break;
-            }
+    /// Returns false if the rows are too many, or if the `first` ones cannot be determined.
+    fn read(&mut self, entries: Entries<'_>, first: Option<FirstRows>) -> Result<bool, TablesError> {
+        for entry in entries {
+            let (key, rows) = entry?;
             // A very long key is stored as its beginning and a hash, so such keys are not in the order of their values.
-            if !self.add(rows) || range.first.is_some() && key.len() > STORAGE_KEY_BYTES_MAX {
-                return Ok(None);
+            if !self.add(rows) || first.is_some() && key.len() > STORAGE_KEY_BYTES_MAX {
+                return Ok(false);
             }
-
-            // The row at a limit that the query excludes does not pass, so one more is read.
-            let Some(first) = range.first.as_ref().filter(|_| tie.is_none()) else { continue };
-            let missing = first.count.saturating_sub(passed);
-            if self.rows.len() <= if self.decoded.is_empty() { missing } else { missing.max(TESTED_ROWS_MIN) } {
-                continue;
-            }
-            let rows = published.codec.decode(self.rows.iter().map(|row| &row[..])).ok();
-            let Some((count, rows)) = rows.and_then(|rows| Some(((first.passing)(&rows)?, rows))) else {
-                return Ok(None);
-            };
-            passed += count;
-            self.rows.clear();
-            self.decoded.push(rows.clone());
-
-            if passed >= first.count && !first.needs_ties {
+            if first.is_some_and(|first| self.rows.len() >= first.count.max(1)) {
+                self.last = Some(self.rows.len() - 1);
                 break;
-            } else if passed >= first.count {
-                let last = range.key.stored_values(&rows.slice(rows.num_rows() - 1, 1)).ok();
-                let part = range.equal.len();
-                let last = last.and_then(|values| encoder.encode(&values[part..=part], part)?.pop());
-                let Some(last) = last else { return Ok(None) };
-                tie = Some([prefix, &last].concat());
             }
         }
-
-        // These were deleted after the LSN, so no entry has them.
-        let deleted = std::mem::take(&mut self.later).into_iter().map(|(row, grown)| (row, -grown));
-        Ok(self.add(deleted.collect()).then_some(self))
+        Ok(true)
     }
 
     /// Returns false if there are too many rows now.
     fn add(&mut self, rows: Rows) -> bool {
         for (row, weight) in rows {
+            if self.seen.as_mut().is_some_and(|seen| !seen.insert(row.clone())) {
+                continue;
+            }
+
             let grown = if self.later.is_empty() { 0 } else { self.later.remove(&row).unwrap_or(0) };
             let count = usize::try_from(weight - grown).unwrap_or(0);
             self.bytes = self.bytes.saturating_add(row.len().saturating_mul(count));
-            if count > self.room || self.bytes > LOOKUP_BYTES_MAX {
+            if count > self.rows_max - self.rows.len() || self.bytes > LOOKUP_BYTES_MAX {
                 return false;
             }
-            self.room -= count;
             self.rows.extend(std::iter::repeat_n(row, count));
         }
         true
@@ -317,25 +305,23 @@ fn of_index<'k>(
     merged(stored, changed, is_descending).filter_map(move |entry| entry.map(present).transpose())
 }
 
-/// Gives the `entries` of an index their rows. `None` if they are too many for `range`.
+/// Gives the `entries` of an index their rows. `None` if they are more than `count_max`.
 ///
 /// The entry of a large row has only its key, and looking that up costs far more than reading the entry. So if all entries
 /// are needed, they are counted first.
 fn with_rows<'k>(
     published: &'k State,
     entries: impl Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'k,
-    range: &KeyRange<'_>,
+    count_max: Option<usize>,
 ) -> Option<Entries<'k>> {
     let look_up = move |entry: Result<(Bytes, Bytes), TablesError>| -> Entry {
         let (key, value) = entry?;
         Ok((key, entry::rows(&value, &published.result)?))
     };
-    if range.first.is_some() {
-        return Some(Box::new(entries.map(look_up)));
-    }
+    let Some(count_max) = count_max else { return Some(Box::new(entries.map(look_up))) };
 
-    let all = Vec::from_iter(entries.take(range.rows_max.saturating_add(1)));
-    (all.len() <= range.rows_max).then(|| Box::new(all.into_iter().map(look_up)) as Entries<'k>)
+    let all = Vec::from_iter(entries.take(count_max.saturating_add(1)));
+    (all.len() <= count_max).then(|| Box::new(all.into_iter().map(look_up)) as Entries<'k>)
 }
 
 /// The entries of two ascending lists in one direction. One in `changed` replaces a stored one with the same key.

@@ -93,6 +93,11 @@ impl<'a> Snapshot<'a> {
         Ok(SnapshotRows::of_state(self.relation, &self.state, self.lsn, self.weights_after(&|_| true)?))
     }
 
+    pub fn count(&self) -> Result<u64, SnapshotError> {
+        let grown: i64 = self.weights_after(&|_| true)?.values().sum();
+        Ok(self.state.result.count().saturating_sub_signed(grown))
+    }
+
     /// Like [`Self::rows`], at an LSN before the window from which a reader holds the changes. Only other views may read
     /// there. The held changes of a table can lack the values of a column, so they cannot be undone.
     pub fn held_rows(&self) -> Option<SnapshotRows> {

@@ -11,12 +11,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use daybook_dataflow::KeyReader;
+use daybook_dataflow::{InlineKey, KeyReader};
 use daybook_kv::{KvTable, TablesBatch, TablesError};
 use daybook_table::{RowFormat, put_varint, take_varint};
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1 as _, RawEntryMut};
+use smallvec::SmallVec;
 
 use crate::store::row_codec::{EncodedRows, RowCodec};
 use crate::types::run_error::{RunError, broken_invariant, state_failed};
@@ -33,11 +34,11 @@ const HAS_COUNT: u64 = 2;
 const FLAG_BITS: u32 = 2;
 
 /// The rows under one storage key, each with a nonzero multiplicity.
-pub(crate) type Rows = Vec<(Box<[u8]>, i64)>;
+pub(crate) type Rows = SmallVec<[(Box<[u8]>, i64); 1]>;
 type StoredEntry<T> = Result<(bytes::Bytes, T), TablesError>;
 
 pub(crate) struct ResultRows {
-    entries: IndexMap<Box<[u8]>, Entry, DefaultHashBuilder>,
+    entries: IndexMap<InlineKey, Entry, DefaultHashBuilder>,
     /// Whether all rows are in memory, so that the table need not be read.
     is_complete: bool,
     table: KvTable,
@@ -89,7 +90,7 @@ impl ResultRows {
             let (storage_key, value) = entry?;
             let rows = decode_present_rows(&storage_key, &value, codec.dropping_format());
             result.bytes += bytes_of(&storage_key, &rows);
-            result.entries.insert(storage_key[..].into(), Entry { rows, is_dirty: false });
+            result.entries.insert(InlineKey::from_slice(&storage_key), Entry { rows, is_dirty: false });
         }
         Ok(result)
     }
@@ -102,7 +103,7 @@ impl ResultRows {
     /// A copy for reads, which later changes and commits do not affect.
     pub fn frozen(&self) -> Self {
         let copy = |(storage_key, rows): (&[u8], &Rows)| {
-            (Box::<[u8]>::from(storage_key), Entry { rows: rows.clone(), is_dirty: true })
+            (InlineKey::from_slice(storage_key), Entry { rows: rows.clone(), is_dirty: true })
         };
         Self {
             entries: self.changed().map(copy).collect(),
@@ -260,12 +261,12 @@ impl ResultRows {
             RawEntryMut::Occupied(entry) => entry.into_mut(),
             RawEntryMut::Vacant(entry) => {
                 let rows = if self.is_complete {
-                    Rows::with_capacity(1)
+                    Rows::new()
                 } else {
                     stored(storage_key, reader.get(&self.table, storage_key)?, self.dropping_format.as_ref())
                 };
                 self.bytes += bytes_of(storage_key, &rows);
-                entry.insert(storage_key.into(), Entry { rows, is_dirty: false }).1
+                entry.insert(InlineKey::from_slice(storage_key), Entry { rows, is_dirty: false }).1
             }
         };
         let before = bytes_of(storage_key, &entry.rows);
@@ -350,7 +351,7 @@ pub(crate) fn decode_rows(storage_key: &[u8], mut value: &[u8]) -> Rows {
         Some((Box::<[u8]>::from(row), count as i64))
     };
 
-    let mut rows = Rows::with_capacity(1);
+    let mut rows = Rows::new();
     while let Some(row) = take_row() {
         rows.push(row);
     }

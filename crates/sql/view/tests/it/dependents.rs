@@ -158,8 +158,7 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
         let key = &IndexKey::new(&view.schema(), &index.parts).unwrap();
         let equal = ScalarValue::from("ANN");
         let equal = vec![equal.to_array().unwrap()];
-        let range = KeyRange { key, equal, from: None, to: None, first: None, rows_max: 100 };
-        let mut found = texts(&[view.range(lsn, &range).unwrap().unwrap()]);
+        let mut found = texts(&[view.range(lsn, KeyRange::of_values(key, equal), 100).unwrap().unwrap()]);
         found.retain(|row| row.starts_with("ann"));
         assert_eq!(found, scanned, "{lsn}");
     }

@@ -308,7 +308,7 @@ fn with_separate_scans(plan: LogicalPlan) -> Option<(LogicalPlan, Scans)> {
         let LogicalPlan::TableScan(scan) = node else { return Ok(Transformed::no(node)) };
         let source = provider_as_source(Arc::new(EmptyTable::new(scan.source.schema())));
         let columns = scan.projection.clone().unwrap_or_else(|| (0..scan.source.schema().fields().len()).collect());
-        scans.push(stored_rows(&scan).map(|(view, _)| (Arc::clone(&source), view, columns)));
+        scans.push(stored_rows(&scan).map(|view| (Arc::clone(&source), view, columns)));
         // The filters of such a scan are copies of those above it.
         Ok(Transformed::yes(LogicalPlan::TableScan(TableScan { source, filters: Vec::new(), ..scan })))
     });

@@ -207,7 +207,6 @@ impl<'a> AsOwner<'a> {
     fn exchange(&mut self) {
         std::mem::swap(&mut self.session.privileges.identity, &mut self.identity);
         std::mem::swap(&mut self.session.settings, &mut self.settings);
-        self.session.plans.context = None;
         self.session.plans.clear();
     }
 }

@@ -155,10 +155,7 @@ async fn stored_holders(
         let view = table.rows.clone();
         let key = Arc::clone(key);
         let equal = values.clone();
-        let found = in_background(move || {
-            let range = KeyRange { key: &key, equal, from: None, to: None, first: None, rows_max: usize::MAX };
-            Ok(view.latest_range(lsn, &range))
-        });
+        let found = in_background(move || Ok(view.latest_range(lsn, KeyRange::of_values(&key, equal))));
         match found.await? {
             // The table has begun to apply a large batch of changes since `reach` returned. Wait for it again.
             Err(SnapshotError::NotYet { .. }) => {}

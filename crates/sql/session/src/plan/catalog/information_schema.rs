@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
-use daybook_query::{PG_TYPE_KEY, SqlError};
+use daybook_query::PG_TYPE_KEY;
 use daybook_table::Generation;
 
 use super::relations::{RelationInfo, default_of, modifier_of};
@@ -80,24 +79,24 @@ const EMPTY: [(&str, &[&str]); 6] = [
     ),
 ];
 
-pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn TableProvider>>, SqlError> {
-    Ok(Some(match name {
-        "tables" => Arc::new(tables(names)),
-        "columns" => Arc::new(columns(names)),
-        "views" => Arc::new(views(names)),
-        "table_privileges" => Arc::new(super::grants::table_privileges(names, true)),
-        "role_table_grants" => Arc::new(super::grants::table_privileges(names, false)),
-        "sequences" => Arc::new(super::sequences::standard_sequences(names, DATABASE)),
-        "schemata" => Arc::new(schemata(names)),
-        "table_constraints" => Arc::new(table_constraints(names)),
-        "check_constraints" => Arc::new(check_constraints(names)),
-        "constraint_column_usage" => Arc::new(constraint_column_usage(names)),
-        "key_column_usage" => Arc::new(key_column_usage(names)),
+pub(super) fn table(names: &SessionNames, name: &str) -> Option<SystemTable> {
+    Some(match name {
+        "tables" => tables(names),
+        "columns" => columns(names),
+        "views" => views(names),
+        "table_privileges" => super::grants::table_privileges(names, true),
+        "role_table_grants" => super::grants::table_privileges(names, false),
+        "sequences" => super::sequences::standard_sequences(names, DATABASE),
+        "schemata" => schemata(names),
+        "table_constraints" => table_constraints(names),
+        "check_constraints" => check_constraints(names),
+        "constraint_column_usage" => constraint_column_usage(names),
+        "key_column_usage" => key_column_usage(names),
         _ => match EMPTY.iter().find(|(known, _)| *known == name) {
-            Some((_, columns)) => Arc::new(SystemTable::empty(columns.iter().map(|name| text(name)).collect())),
-            None => return Ok(None),
+            Some((_, columns)) => SystemTable::empty(columns.iter().map(|name| text(name)).collect()),
+            None => return None,
         },
-    }))
+    })
 }
 
 fn none() -> ScalarValue {
@@ -379,7 +378,7 @@ fn check_constraints(names: &SessionNames) -> SystemTable {
     let relations = relations(names);
     SystemTable::new(fields.iter().map(|name| text(name)).collect(), move || {
         let mut rows = Vec::new();
-        for relation in &relations {
+        for relation in relations.iter() {
             for check in relation.checks() {
                 let clause = format!("({})", check.expression);
                 rows.push(vec![texts(DATABASE), texts(&relation.schema_name), texts(&check.name), texts(clause)]);

@@ -23,11 +23,7 @@ mod statements;
 mod table_oids;
 mod types;
 
-use std::sync::Arc;
-
-use datafusion::catalog::TableProvider;
-use daybook_query::SqlError;
-
+use super::system_table::SystemTable;
 use crate::plan::names::SessionNames;
 
 pub(crate) use checks::check_definition;
@@ -39,45 +35,49 @@ pub(crate) use roles::{OWNER_NAME, Roles, default_acl};
 pub(crate) use table_oids::{catalog_oid, replace_table_oids};
 pub(crate) use types::{type_name, type_oid};
 
-/// A relation of `pg_catalog`.
-pub(super) fn table(names: &SessionNames, name: &str) -> Result<Option<Arc<dyn TableProvider>>, SqlError> {
-    Ok(Some(match name {
-        "pg_class" => Arc::new(class::pg_class(names)),
-        "pg_attribute" => Arc::new(attribute::pg_attribute(names)),
-        "pg_attrdef" => Arc::new(attribute::pg_attrdef(names)),
-        "pg_description" => Arc::new(description::pg_description(names)),
-        "pg_namespace" => Arc::new(schemas_database_settings::pg_namespace(names)),
-        "pg_database" => Arc::new(schemas_database_settings::pg_database(names)),
-        "pg_tables" => Arc::new(class::pg_tables(names)),
-        "pg_views" => Arc::new(class::pg_views(names)),
-        "pg_matviews" => Arc::new(class::pg_matviews(names)),
-        "pg_index" => Arc::new(indexes::pg_index(names)),
-        "pg_indexes" => Arc::new(indexes::pg_indexes(names)),
-        "pg_stat_user_indexes" => Arc::new(indexes::pg_stat_user_indexes(names)),
-        "pg_sequences" => Arc::new(super::sequences::pg_sequences(names)),
-        "pg_sequence" => Arc::new(super::sequences::pg_sequence(names)),
-        "pg_opclass" => Arc::new(operator_classes::pg_opclass()),
-        "pg_depend" => Arc::new(dependencies::pg_depend(names)),
-        "pg_rewrite" => Arc::new(dependencies::pg_rewrite(names)),
-        "pg_extension" => Arc::new(dependencies::pg_extension()),
-        "pg_constraint" => Arc::new(indexes::pg_constraint(names)),
-        "pg_roles" | "pg_authid" => Arc::new(roles::pg_roles(names)),
-        "pg_user" => Arc::new(roles::pg_user(names)),
-        "pg_auth_members" => Arc::new(roles::pg_auth_members(names)),
-        "pg_default_acl" => Arc::new(roles::pg_default_acl(names)),
-        "pg_policy" => Arc::new(policies::pg_policy(names)),
-        "pg_policies" => Arc::new(policies::pg_policies(names)),
-        "pg_settings" => Arc::new(schemas_database_settings::pg_settings(names)),
-        "pg_stat_activity" => Arc::new(activity::pg_stat_activity(names)),
-        "pg_locks" => Arc::new(locks::pg_locks(names)),
-        "pg_stat_statements" => Arc::new(statements::pg_stat_statements(names)),
-        "pg_cursors" => Arc::new(cursors::pg_cursors(names)),
-        "pg_am" => Arc::new(schemas_database_settings::pg_am()),
-        "pg_tablespace" => Arc::new(schemas_database_settings::pg_tablespace()),
-        "pg_type" => Arc::new(types::pg_type_table()),
-        _ => match empty::table(name) {
-            Some(table) => Arc::new(table),
-            None => return Ok(None),
-        },
-    }))
+/// A relation of `pg_catalog` that shows a state or a counter.
+pub(super) fn state_table(names: &SessionNames, name: &str) -> Option<SystemTable> {
+    Some(match name {
+        "pg_stat_user_indexes" => indexes::pg_stat_user_indexes(names),
+        "pg_sequences" => super::sequences::pg_sequences(names),
+        "pg_settings" => schemas_database_settings::pg_settings(names),
+        "pg_stat_activity" => activity::pg_stat_activity(names),
+        "pg_locks" => locks::pg_locks(names),
+        "pg_stat_statements" => statements::pg_stat_statements(names),
+        "pg_cursors" => cursors::pg_cursors(names),
+        _ => return None,
+    })
+}
+
+/// A relation of `pg_catalog` whose rows depend only on the definitions and on the rights of the session. They are cached.
+pub(super) fn described_table(names: &SessionNames, name: &str) -> Option<SystemTable> {
+    Some(match name {
+        "pg_class" => class::pg_class(names),
+        "pg_attribute" => attribute::pg_attribute(names),
+        "pg_attrdef" => attribute::pg_attrdef(names),
+        "pg_description" => description::pg_description(names),
+        "pg_namespace" => schemas_database_settings::pg_namespace(names),
+        "pg_database" => schemas_database_settings::pg_database(names),
+        "pg_tables" => class::pg_tables(names),
+        "pg_views" => class::pg_views(names),
+        "pg_matviews" => class::pg_matviews(names),
+        "pg_index" => indexes::pg_index(names),
+        "pg_indexes" => indexes::pg_indexes(names),
+        "pg_sequence" => super::sequences::pg_sequence(names),
+        "pg_opclass" => operator_classes::pg_opclass(),
+        "pg_depend" => dependencies::pg_depend(names),
+        "pg_rewrite" => dependencies::pg_rewrite(names),
+        "pg_extension" => dependencies::pg_extension(),
+        "pg_constraint" => indexes::pg_constraint(names),
+        "pg_roles" | "pg_authid" => roles::pg_roles(names),
+        "pg_user" => roles::pg_user(names),
+        "pg_auth_members" => roles::pg_auth_members(names),
+        "pg_default_acl" => roles::pg_default_acl(names),
+        "pg_policy" => policies::pg_policy(names),
+        "pg_policies" => policies::pg_policies(names),
+        "pg_am" => schemas_database_settings::pg_am(),
+        "pg_tablespace" => schemas_database_settings::pg_tablespace(),
+        "pg_type" => types::pg_type_table(),
+        _ => return empty::table(name),
+    })
 }

@@ -6,7 +6,8 @@
 //! of a query, so that the columns of a view are known even if the user may not read its inputs. A materialized view
 //! with the option `refresh` is stored as a table, so `shown_kind()` can differ from `kind`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
@@ -17,6 +18,7 @@ use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind};
 use daybook_table::{Check, Column, ColumnIdentity, Generation, Relation};
 use daybook_text::{PUBLIC, SYSTEM_SCHEMAS, quoted, stored_name};
 
+use super::pg::Oids;
 use super::{DAYBOOK, daybook_schema};
 use crate::context::internal_relations::is_internal;
 use crate::context::output;
@@ -32,6 +34,15 @@ pub(crate) enum RelationKind {
     View,
     MaterializedView,
     System,
+}
+
+/// All relations that a user may see.
+#[derive(Debug)]
+pub(crate) struct Relations {
+    all: Vec<RelationInfo>,
+    oids: Oids,
+    /// The index in `all` for each OID.
+    by_oid: HashMap<i32, usize>,
 }
 
 /// A relation as the catalogs show it.
@@ -57,6 +68,24 @@ pub(crate) struct IndexInfo {
     pub name: String,
     pub definition: IndexDefinition,
     pub is_primary: bool,
+}
+
+impl Relations {
+    pub fn oids(&self) -> &Oids {
+        &self.oids
+    }
+
+    pub fn with_oid(&self, oid: i32) -> Option<&RelationInfo> {
+        Some(&self.all[*self.by_oid.get(&oid)?])
+    }
+}
+
+impl Deref for Relations {
+    type Target = [RelationInfo];
+
+    fn deref(&self) -> &[RelationInfo] {
+        &self.all
+    }
 }
 
 impl IndexInfo {
@@ -87,7 +116,16 @@ impl RelationInfo {
 
 /// The relations that users have defined, and those of `daybook`. A relation whose columns cannot be determined (its underlying
 /// table is gone) is listed without columns.
-pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
+pub(crate) fn relations(names: &SessionNames) -> Arc<Relations> {
+    let Some(catalogs) = names.catalogs() else { return describe_all(names) };
+    // Describing a view plans its query, which can name a catalog. So this must not run inside `get_or_init`.
+    catalogs.relations.get().cloned().unwrap_or_else(|| {
+        let described = describe_all(names);
+        Arc::clone(catalogs.relations.get_or_init(|| described))
+    })
+}
+
+fn describe_all(names: &SessionNames) -> Arc<Relations> {
     let visible = names.definitions.all().filter(|definition| names.privileges.sees(definition));
     let named = visible.filter(|definition| !is_internal(definition));
     let of_users = named.filter_map(|definition| defined(names, definition));
@@ -101,7 +139,11 @@ pub(crate) fn relations(names: &SessionNames) -> Vec<RelationInfo> {
         declared: None,
         indexes: vec![],
     });
-    of_users.chain(daybook).collect()
+
+    let all = Vec::from_iter(of_users.chain(daybook));
+    let oids = Oids::of(&all);
+    let by_oid = all.iter().enumerate().map(|(at, relation)| (oids.get(relation), at)).collect();
+    Arc::new(Relations { all, oids, by_oid })
 }
 
 /// One relation, also of a system schema.

@@ -18,6 +18,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use daybook_query::SqlError;
 
+use crate::scan::described_rows::DescribedRows;
+
 pub(crate) type Row = Vec<ScalarValue>;
 type Rows = Arc<dyn Fn() -> Result<Vec<Row>, SqlError> + Send + Sync>;
 /// Fills in columns of the rows. Its second argument returns whether the query was cancelled.
@@ -42,6 +44,14 @@ impl SystemTable {
         fill: impl Fn(&mut [Row], &dyn Fn() -> bool) -> Result<(), SqlError> + Send + Sync + 'static,
     ) -> Self {
         Self { slow: Some((columns, Arc::new(fill))), ..self }
+    }
+
+    /// For a table whose rows depend only on the definitions and on the rights of the session.
+    pub fn into_described(self) -> DescribedRows {
+        assert!(self.slow.is_none(), "a slow column shows a state, which must not be cached");
+        let schema = Arc::clone(&self.schema);
+        let rows = move || (self.rows)().map_err(|error| DataFusionError::External(Box::new(error)));
+        DescribedRows::new(Arc::clone(&schema), move || batch(&schema, rows()?))
     }
 
     /// An empty relation that exists for client compatibility.

@@ -16,7 +16,7 @@ use daybook_text::parse_dotted;
 use super::{external, is_text};
 use crate::context::define_error::permission_denied;
 use crate::context::internal_relations::is_internal;
-use crate::plan::catalog::pg::{Oids, Roles, schema_oid};
+use crate::plan::catalog::pg::{Roles, schema_oid};
 use crate::plan::catalog::{self, relations};
 use crate::plan::names::SessionNames;
 
@@ -155,7 +155,7 @@ fn names_by_oid(names: &SessionNames, object: Object) -> HashMap<String, String>
     match object {
         Object::Relation | Object::Column => {
             let relations = relations(names);
-            let oids = Oids::of(&relations);
+            let oids = relations.oids();
             relations
                 .iter()
                 .map(|each| (oids.get(each).to_string(), format!("{}.{}", each.schema_name, each.name)))

@@ -1,53 +1,53 @@
-//! Compiles and runs a join in a *short plan*, which reads a few rows by keys without a physical plan of DataFusion.
+//! The joins of a short plan.
 //!
 //! Take `orders o JOIN customers c ON c.id = o.customer WHERE o.id = 7`. The *outer* input, here `orders`, is read
 //! first, and has the customer 42. The *inner* input was compiled as if it had the condition `c.id = $n`, so it looks
 //! up one key when the join sets that parameter to 42. It may return more rows, because the join compares the keys
 //! itself to find the *partners* of each row.
 //!
-//! `Compiler` (`short_plan.rs`) calls `join` once for a plan, which tries both orders and keeps the one that reads
-//! fewer rows. Each execution calls `LookupJoin::rows`. Any `None` here makes the query use a physical plan instead.
+//! The compiler tries both orders, and keeps the one that reads fewer rows.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array};
+use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use datafusion::common::{JoinType, NullEquality, ScalarValue};
 use datafusion::logical_expr::{Expr, Join, LogicalPlan};
 
-use super::equal_keys::{groups, pairs};
-use super::{Compiler, Node, Run, Source, parameter};
-use crate::scan::computed::{Computed, batch};
+use super::compile::{Compiler, ROWS_OF_LIST, ROWS_OF_RELATION_MIN, Wanted};
+use super::expression::{Expression, batch, evaluate_all};
+use super::row_order::{groups, pairs, taken};
+use super::{Node, Operator, Outcome, Refusal, Run};
 use crate::scan::join_sides::Sides;
 
-/// A large row with many partners is copied for each of them.
-const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// This many pairs take about as long as reading one row.
+const PAIRS_PER_ROW: usize = 4;
 
 #[derive(Debug)]
-pub(super) struct LookupJoin {
-    pub outer: Side,
-    pub inner: Side,
+struct LookupJoin {
+    outer: Side,
+    inner: Side,
     /// Which input of the query is the outer one. `sides.order(left, right)` returns the outer value first. Applied
     /// again, it restores the order.
     sides: Sides,
-    /// The inner side gets the keys of the outer one like parameters. This is the index of the first of them in
-    /// `Run::values`. `None` if the join needs all inner rows, also those without a partner.
-    first_value: Option<usize>,
+    /// The inner side gets the keys of the outer one like parameters. These are their indexes in `Run::values`. There
+    /// are none if the join needs all inner rows, also those without a partner.
+    key_values: Vec<usize>,
     kind: Kind,
     /// Which input is *preserved*, so that `kind` is about its rows: the right one of a right join, and otherwise the
     /// left one. `preserved.order(left, right)` returns it first. This is independent of which input is read first.
     preserved: Sides,
     /// The condition besides the keys, with the columns of both sides.
-    filter: Option<(Computed, SchemaRef)>,
+    filter: Option<(Expression, SchemaRef)>,
     schema: SchemaRef,
 }
 
 #[derive(Debug)]
-pub(super) struct Side {
-    pub node: Node,
-    keys: Vec<Computed>,
+struct Side {
+    node: Node,
+    keys: Vec<Expression>,
 }
 
 /// What the join returns for a row of the preserved side.
@@ -70,79 +70,89 @@ struct SideRows {
 }
 
 impl Compiler<'_> {
-    /// Chooses the side to begin with. Returns the join and about how many rows it reads. `terms` are conditions that
-    /// hold for each result row that the query needs. They are passed down, so that a side can find its rows by a key
-    /// or an index.
-    pub(super) fn join(&mut self, join: &Join, terms: &[Expr]) -> Option<(Source, u64)> {
-        let both = [Sides::OuterIsLeft, Sides::OuterIsRight].into_iter();
-        let (best, cost) = both.filter_map(|sides| self.join_from(join, sides, terms)).min_by_key(|(_, cost)| *cost)?;
-        Some((Source::Join(Box::new(best)), cost))
+    pub(super) fn join(&mut self, join: &Join, wanted: &Wanted) -> Outcome<Node> {
+        let (_, preserved) = kind_of(join)?;
+        let (first, second) = preserved.order(Sides::OuterIsLeft, Sides::OuterIsRight);
+
+        let mut best = self.join_from(join, first, wanted);
+        let is_final = |best: &LookupJoin| !self.may_choose() || best.cost() <= 2 * ROWS_OF_LIST;
+        if !best.as_ref().is_ok_and(is_final)
+            && let Ok(other) = self.join_from(join, second, wanted)
+            && !best.as_ref().is_ok_and(|best| best.cost() <= other.cost())
+        {
+            best = Ok(other);
+        }
+
+        let best = best?;
+        let cost = best.cost();
+        Ok(Node::new(best, cost))
     }
 
-    /// Compiles the join for one order of its inputs, and estimates how many rows it reads.
-    fn join_from(&mut self, join: &Join, sides: Sides, terms: &[Expr]) -> Option<(LookupJoin, u64)> {
+    /// Compiles the join for one order of its inputs.
+    fn join_from(&mut self, join: &Join, sides: Sides, wanted: &Wanted) -> Outcome<LookupJoin> {
         let (kind, preserved) = kind_of(join)?;
-        // The terms may restrict the preserved side, and in an inner join both sides. On the other side of an outer
-        // join, omitting a row would add a result row with NULL.
+        // Rows of the preserved side may be omitted, and in an inner join those of both sides. On the other side of an
+        // outer join, omitting a row would add a result row with NULL.
         let (is_left_preserved, is_right_preserved) = preserved.order(true, kind == Kind::Inner);
-        let (outer_terms, mut inner_terms) = sides.order(
-            if is_left_preserved { terms_of(&join.left, terms) } else { Vec::new() },
-            if is_right_preserved { terms_of(&join.right, terms) } else { Vec::new() },
-        );
+        let of_side = |side: &LogicalPlan, is_preserved: bool| match is_preserved {
+            true => wanted.of_side(side.schema()),
+            false => Wanted::default(),
+        };
+        let (of_outer, of_inner) =
+            sides.order(of_side(&join.left, is_left_preserved), of_side(&join.right, is_right_preserved));
         let (outer_plan, inner_plan) = sides.order(&join.left, &join.right);
         let (outer_keys, inner_keys): (Vec<_>, Vec<_>) =
             join.on.iter().map(|(left, right)| sides.order(left, right)).unzip();
-        let outer = self.side(outer_plan, &outer_keys, outer_terms)?;
+        let outer = self.side(outer_plan, &outer_keys, of_outer)?;
 
-        // An execution has one list of values: the parameters, the results of subqueries, and the keys of joins.
-        // `value_count` is its length so far, so increasing it reserves places for the keys of this join.
-        let first_value = sides.needs_only_partners(join).then_some(self.value_count);
-        if let Some(first) = first_value {
-            self.value_count += inner_keys.len();
-            let lookups = inner_keys.iter().zip(first..).map(|(key, at)| Expr::clone(key).eq(parameter(at, None)));
-            inner_terms.extend(lookups);
+        // Only the outer side can end early, because each of its rows needs all its partners.
+        let mut of_inner = Wanted::with_terms(of_inner.terms);
+        let mut key_values = Vec::new();
+        for key in inner_keys.iter().filter(|_| sides.needs_only_partners(join)) {
+            let (at, parameter) = self.new_value(None);
+            self.join_values.insert(at);
+            key_values.push(at);
+            of_inner.terms.push(Expr::clone(key).eq(parameter));
         }
-        let inner = self.side(inner_plan, &inner_keys, inner_terms)?;
+        let inner = self.side(inner_plan, &inner_keys, of_inner)?;
 
         let filter = match &join.filter {
             Some(filter) => {
-                let columns = join.left.schema().join(join.right.schema()).ok()?;
-                Some((Computed::compile(filter, &columns, self.state)?, Arc::clone(columns.inner())))
+                let columns = join.left.schema().join(join.right.schema())?;
+                Some((self.expression(filter, &columns)?, Arc::clone(columns.inner())))
             }
             None => None,
         };
-        // Each outer row is read once, and causes one lookup of the inner side.
-        let cost = outer.node.cost.saturating_mul(inner.node.cost.saturating_add(1));
         let schema = Arc::clone(join.schema.inner());
-        Some((LookupJoin { outer, inner, sides, first_value, kind, preserved, filter, schema }, cost))
+        Ok(LookupJoin { outer, inner, sides, key_values, kind, preserved, filter, schema })
     }
 
-    fn side(&mut self, plan: &LogicalPlan, keys: &[&Expr], terms: Vec<Expr>) -> Option<Side> {
-        let node = self.node(plan, terms)?;
-        Some(Side { node, keys: keys.iter().map(|key| self.key(key, plan.schema())).collect::<Option<_>>()? })
+    fn side(&mut self, plan: &LogicalPlan, keys: &[&Expr], wanted: Wanted) -> Outcome<Side> {
+        Ok(Side { node: self.node(plan, wanted)?, keys: self.keys(keys.iter().copied(), plan.schema())? })
     }
 }
 
-impl LookupJoin {
-    pub fn rows(&self, run: &mut Run) -> Option<RecordBatch> {
+impl Operator for LookupJoin {
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
         let outer = self.outer.rows(run)?;
-        if let Some(first) = self.first_value {
-            for (key, at) in outer.keys.iter().zip(first..) {
-                run.values[at] = value_or_list(key)?;
-            }
+        for (key, at) in outer.keys.iter().zip(&self.key_values) {
+            run.values[*at] = value_or_list(key)?;
         }
         let inner = self.inner.rows(run)?;
 
         let (left, right) = self.sides.order(outer, inner);
         let (preserved, other) = self.preserved.order(left, right);
-        let equal = pairs((&preserved.keys, preserved.rows.num_rows()), (&other.keys, other.rows.num_rows()))?;
+        let pairs_max = run.rows_left * PAIRS_PER_ROW;
+        let equal =
+            pairs((&preserved.keys, preserved.rows.num_rows()), (&other.keys, other.rows.num_rows()), pairs_max)?;
+        run.spend(equal.len() / PAIRS_PER_ROW)?;
         let preserved = preserved.rows;
         let other = other.rows;
         let mut partners = Vec::from_iter(equal.into_iter().map(|(row, partner)| (row, Some(partner))));
 
         if let Some((filter, schema)) = &self.filter {
-            let passes = filter.evaluate(&self.combined(schema, &preserved, &other, &partners)?, &run.values)?;
-            let mut passes = BooleanArray::iter(passes.as_boolean_opt()?);
+            let passes = filter.test(&self.combined(schema, &preserved, &other, &partners)?, run)?;
+            let mut passes = passes.iter();
             partners.retain(|_| passes.next() == Some(Some(true)));
         }
 
@@ -157,10 +167,20 @@ impl LookupJoin {
             }
             Kind::Semi | Kind::Anti => {
                 let rows = UInt32Array::from_iter_values(rows_with(self.kind == Kind::Semi));
-                return batch(&self.schema, taken(&preserved, &rows)?.into_iter().map(Some), rows.len());
+                return batch(&self.schema, taken(&preserved, &rows)?, rows.len());
             }
         }
         self.combined(&self.schema, &preserved, &other, &partners)
+    }
+}
+
+impl LookupJoin {
+    /// Each outer row causes a lookup of the inner side, unless that is read completely.
+    fn cost(&self) -> u64 {
+        match self.inner.node.cost {
+            inner @ ROWS_OF_RELATION_MIN.. => self.outer.node.cost.saturating_add(inner),
+            inner => self.outer.node.cost.saturating_mul(inner + 1),
+        }
     }
 
     /// The columns of the left and of the right side, for each pair of a preserved row and its partner.
@@ -170,28 +190,27 @@ impl LookupJoin {
         preserved: &RecordBatch,
         other: &RecordBatch,
         partners: &[(u32, Option<u32>)],
-    ) -> Option<RecordBatch> {
+    ) -> Outcome<RecordBatch> {
         let preserved = taken(preserved, &UInt32Array::from_iter_values(partners.iter().map(|(row, _)| *row)))?;
         let other = taken(other, &UInt32Array::from_iter(partners.iter().map(|(_, partner)| *partner)))?;
         let (left, right) = self.preserved.order(preserved, other);
-        batch(schema, left.into_iter().chain(right).map(Some), partners.len())
+        batch(schema, [left, right].concat(), partners.len())
     }
 }
 
 impl Side {
-    fn rows(&self, run: &mut Run) -> Option<SideRows> {
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<SideRows> {
         let rows = self.node.rows(run)?;
-        let keys = self.keys.iter().map(|key| key.evaluate(&rows, &run.values)).collect::<Option<_>>()?;
-        Some(SideRows { rows, keys })
+        Ok(SideRows { keys: evaluate_all(&self.keys, &rows, run)?, rows })
     }
 }
 
 /// The kind of the join, and its preserved side: `OuterIsLeft` here only means the left one.
-fn kind_of(join: &Join) -> Option<(Kind, Sides)> {
+fn kind_of(join: &Join) -> Outcome<(Kind, Sides)> {
     if join.null_aware || join.null_equality != NullEquality::NullEqualsNothing {
-        return None;
+        return Err(Refusal::Operator);
     }
-    Some(match join.join_type {
+    Ok(match join.join_type {
         JoinType::Inner => (Kind::Inner, Sides::OuterIsLeft),
         JoinType::Left => (Kind::Outer, Sides::OuterIsLeft),
         JoinType::Right => (Kind::Outer, Sides::OuterIsRight),
@@ -199,40 +218,19 @@ fn kind_of(join: &Join) -> Option<(Kind, Sides)> {
         JoinType::RightSemi => (Kind::Semi, Sides::OuterIsRight),
         JoinType::LeftAnti => (Kind::Anti, Sides::OuterIsLeft),
         JoinType::RightAnti => (Kind::Anti, Sides::OuterIsRight),
-        JoinType::Full | JoinType::LeftMark | JoinType::RightMark => return None,
+        JoinType::Full | JoinType::LeftMark | JoinType::RightMark => return Err(Refusal::Operator),
     })
 }
 
-/// The `terms` that use only columns of `side`.
-fn terms_of(side: &LogicalPlan, terms: &[Expr]) -> Vec<Expr> {
-    let is_own = |term: &&Expr| term.column_refs().into_iter().all(|column| side.schema().has_column(column));
-    terms.iter().filter(is_own).cloned().collect()
-}
-
 /// The only value of `keys`, or else the list of its distinct values. NULL finds no row.
-fn value_or_list(keys: &ArrayRef) -> Option<ScalarValue> {
-    match keys.len() {
-        0 => ScalarValue::try_new_null(keys.data_type()).ok(),
-        1 => ScalarValue::try_from_array(keys, 0).ok(),
+fn value_or_list(keys: &ArrayRef) -> Outcome<ScalarValue> {
+    Ok(match keys.len() {
+        0 => ScalarValue::try_new_null(keys.data_type())?,
+        1 => ScalarValue::try_from_array(keys, 0)?,
         count => {
             let groups = groups(std::slice::from_ref(keys), count)?;
-            let distinct = take(keys, &UInt32Array::from_iter_values(groups.iter().map(|rows| rows[0])), None).ok()?;
-            Some(SingleRowListArrayBuilder::new(distinct).build_list_scalar())
+            let distinct = take(keys, &UInt32Array::from_iter_values(groups.iter().map(|rows| rows[0])), None)?;
+            SingleRowListArrayBuilder::new(distinct).build_list_scalar()
         }
-    }
-}
-
-/// The columns of `rows` at `indexes`, which can repeat and be NULL.
-fn taken(rows: &RecordBatch, indexes: &UInt32Array) -> Option<Vec<ArrayRef>> {
-    let mut copies = vec![0_usize; rows.num_rows()];
-    indexes.iter().flatten().for_each(|row| copies[row as usize] += 1);
-    if indexes.len() == 1 && copies == [1] {
-        return Some(rows.columns().to_vec());
-    }
-
-    let copies_max = copies.into_iter().max().unwrap_or(0);
-    if copies_max > 1 && rows.get_array_memory_size().saturating_mul(copies_max) > COPIED_BYTES_MAX {
-        return None;
-    }
-    rows.columns().iter().map(|column| take(column, indexes, None).ok()).collect()
+    })
 }

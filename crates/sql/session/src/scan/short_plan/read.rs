@@ -1,174 +1,324 @@
-//! Reads the rows of one table or materialized view in a *short plan*, which runs a query of a few rows without a
-//! physical plan of DataFusion.
+//! Reads the rows of one table or materialized view in a short plan.
 //!
 //! `WHERE id = $1` gives a value for the whole primary key, so it becomes the lookup of one `key`. With an index on
-//! `(customer, time)`, `WHERE customer = $1 ORDER BY time LIMIT 10` becomes a `range` of that index. The values can
-//! also be constants, or come from the other side of a join.
+//! `(customer, time)`, `WHERE customer = $1 ORDER BY time LIMIT 10` becomes a range of that index. `id = $1 OR customer = $2`
+//! becomes two ranges. The values can also be constants, or come from a join or an outer query. If no key or index fits,
+//! a small relation is read completely, and a large one has no short plan.
 //!
-//! `Compiler` (`short_plan.rs`) calls `read` for each scan. If no key or index fits, the query has no short plan. Each
-//! execution (`Run`) calls `Read::rows` with its LSN and the values of the parameters. If that finds too many rows, it
-//! returns `None`, and the query runs with a physical plan instead.
+//! A session that writes finds keys through `TableLookup`, which includes its uncommitted rows, and does not wait.
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use datafusion::arrow::compute::concat_batches;
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, TableScan};
+use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, LogicalPlan, TableScan};
 use daybook_table::Relation;
 use daybook_table::write::WritableTable;
-use daybook_view::{TableHandle, ViewHandle};
+use daybook_view::{SnapshotError, TableHandle, ViewHandle};
+use futures::FutureExt;
 
-use super::{Compiler, Node, ROWS_MAX, Run, Source};
-use crate::context::engine_context::EngineContext;
-use crate::context::read_at::ReadAt;
+use super::compile::{Compiler, Order, ROWS_OF_LIST, ROWS_OF_PAGE, ROWS_OF_RANGE, ROWS_OF_RELATION_MIN, Wanted};
+use super::expression::{Expression, batch, evaluate_all};
+use super::given_rows::{scanned_columns, with_columns};
+use super::{Node, Operator, Outcome, Refusal, Run};
 use crate::scan::computed::{Computed, parameter_index};
 use crate::scan::index_scan::{RangeScan, stored_rows};
 use crate::scan::relations::TopicScan;
-use crate::scan::row_steps::RowSteps;
 use crate::scan::table_lookup::TableLookup;
+use crate::scan::table_scan::report_omitted;
 
-/// The guessed numbers of rows, which decide the order of joins.
-const ROWS_OF_LIST: u64 = 4;
-const ROWS_OF_PAGE: u64 = 20;
-const ROWS_OF_RANGE: u64 = 100;
+/// The most rows of a range without a limit. For more, a physical plan is as fast.
+const UNORDERED_ROWS_MAX: usize = 4096;
 
-/// How the rows of one relation are found: by `key`, by `range`, or by either.
 #[derive(Debug)]
-pub(super) struct Read {
-    /// Reads the rows that the materialized view or the table keeps on disk.
-    pub view: ViewHandle,
-    /// Set if `view` is the rows of a table.
-    table: Option<ReadTable>,
+struct Read {
+    input: StoredInput,
     /// Each column of the key, with the value that it must equal.
     key: Option<Vec<(FieldRef, Computed)>>,
-    /// If a join gives the values of `key`, this reads the rows when they are several.
-    pub range: Option<RangeScan>,
+    /// If a join gives the values of `key`, these read the rows when they are several.
+    ranges: Vec<RangeScan>,
+    /// If the only range can end early: the index in `Run::prefixes`, and the sort keys in whose order it reads.
+    order: Option<(usize, Vec<Expression>)>,
+    /// Whether the filter above relies on `key`, so that no other rows may be returned.
+    is_exact: bool,
+    columns: Vec<usize>,
+    schema: SchemaRef,
+}
+
+/// Returns one row with the number of rows.
+#[derive(Debug)]
+struct Count {
+    input: StoredInput,
+    schema: SchemaRef,
+}
+
+#[derive(Debug)]
+struct StoredInput {
+    view: ViewHandle,
+    /// Set if `view` is the rows of a table.
+    table: Option<ReadTable>,
 }
 
 #[derive(Debug)]
 struct ReadTable {
     stored: TableHandle,
+    relation: Arc<Relation>,
     topic: String,
     /// Set if SQL can write to it by its key.
     writable: Option<Arc<WritableTable>>,
 }
 
 impl Compiler<'_> {
-    /// Chooses how to read `scan`. `plan` is that scan with its *steps*: the filters, projections, sorts and limits
-    /// above it. `terms` are further conditions that hold for each needed row, such as the equality with the key of a
-    /// join.
-    pub(super) fn read(&self, plan: &LogicalPlan, scan: &TableScan, terms: Vec<Expr>) -> Option<Node> {
-        let (view, _) = stored_rows(scan).filter(|_| scan.fetch.is_none() && scan.skip.is_none())?;
-        let provider = source_as_provider(&scan.source).ok()?;
-        let table = match provider.downcast_ref::<TopicScan>() {
-            Some(scan) => Some(ReadTable::of(scan)?),
-            None => None,
-        };
-
+    pub(super) fn read(&mut self, scan: &TableScan, wanted: Wanted) -> Outcome<Node> {
+        let input = StoredInput::of(scan).ok_or(Refusal::NoStoredRows)?;
+        let view = &input.view;
         let mut filters = scan.filters.clone();
-        filters.extend(terms.into_iter().filter(|term| !scan.filters.contains(term)));
+        filters.extend(wanted.terms.into_iter().filter(|term| !scan.filters.contains(term)));
+
         let schema = view.schema();
         let with_value = |column: usize| {
             let field = &schema.fields()[column];
             Some((field, filters.iter().find_map(|filter| required_value(filter, field))?))
         };
         let key = view.key().and_then(|key| key.into_iter().map(with_value).collect::<Option<Vec<_>>>());
-
-        // A range can have more rows than the conditions allow, but the lookup of one key is exact.
+        // A range can have more rows than the conditions allow, but the lookup of one key is exact. So the conditions that
+        // give it need not be tested again.
         let one_key = key.as_ref().filter(|key| !key.iter().any(|(_, value)| self.is_from_join(value)));
-        // So the conditions that give that one key need not be tested again, and the steps omit them.
-        let is_applied = |condition: &Expr| {
+        let is_applied = |condition: &&Expr| {
             one_key.into_iter().flatten().any(|(field, value)| required_value(condition, field) == Some(*value))
         };
-        let steps = RowSteps::compile(plan, self.state, &is_applied)?;
-        let range = match one_key {
-            Some(_) => None,
-            None => Some(RangeScan::all(&view, &filters, Some(&steps), self.state).into_iter().next()?),
+        let applied = filters.iter().filter(is_applied).cloned().collect();
+
+        let is_exact = one_key.is_some();
+        let order = wanted.order.filter(|_| key.is_none());
+        let ranges = if is_exact { Vec::new() } else { self.ranges(view, &filters, order.as_ref()) };
+        let order = match (order, &ranges[..]) {
+            (Some(Order { keys, prefix }), [only]) if keys.is_empty() || only.ordered_parts() > 0 => {
+                let keys = keys[..only.ordered_parts()].iter().map(|key| &key.expr);
+                Some((prefix, self.expressions(keys, &scan.projected_schema)?))
+            }
+            _ => None,
         };
 
-        // The guess is one row for the primary key, a few if all columns of an index are given, and more otherwise.
-        let cost = match range.as_ref().filter(|_| key.is_none()) {
-            None => 1,
-            Some(range) if range.equal_parts() == range.key.parts.len() => ROWS_OF_LIST,
-            Some(_) if steps.order.is_some() => ROWS_OF_PAGE,
-            Some(_) => ROWS_OF_RANGE,
+        let cost = match &ranges[..] {
+            _ if key.is_some() => 1,
+            [] if !view.has_few_rows() => return Err(Refusal::LargeRelation),
+            [] => view.row_count().max(ROWS_OF_RELATION_MIN),
+            ranges => ranges.iter().map(|range| cost_of(range, order.is_some())).sum(),
         };
+        self.uses_keys |= key.is_some() || ranges.iter().any(RangeScan::is_selective);
+
         let column =
             |(field, value): (&FieldRef, &Expr)| Some((Arc::clone(field), Computed::constant(value, self.state)?));
-        let key = match key {
-            Some(key) => Some(key.into_iter().map(column).collect::<Option<_>>()?),
-            None => None,
+        let key = key.map(|key| key.into_iter().map(column).collect::<Option<_>>().ok_or(Refusal::Expression));
+        let read = Read {
+            key: key.transpose()?,
+            input,
+            ranges,
+            order,
+            is_exact,
+            columns: scanned_columns(scan),
+            schema: Arc::clone(scan.projected_schema.inner()),
         };
-        Some(Node { source: Source::Read(Arc::new(Read { view, table, key, range })), steps, cost })
+        Ok(Node { applied, ..Node::new(read, cost) })
     }
 
-    /// Whether `value` is a key that a join passes on, and so can be a list. Such keys follow the other parameters.
+    /// A node with the number of rows of `plan`, if these are all rows of a relation.
+    pub(super) fn row_count_of(&self, mut plan: &LogicalPlan, schema: &SchemaRef) -> Option<Node> {
+        while let LogicalPlan::SubqueryAlias(alias) = plan {
+            plan = &alias.input;
+        }
+        let LogicalPlan::TableScan(scan @ TableScan { fetch: None, skip: None, .. }) = plan else { return None };
+        Some(Node::new(Count { input: StoredInput::of(scan)?, schema: Arc::clone(schema) }, 1))
+    }
+
+    /// The cheapest ranges that together have the rows which pass `filters`. There are none if no key or index helps.
+    fn ranges(&self, view: &ViewHandle, filters: &[Expr], order: Option<&Order>) -> Vec<RangeScan> {
+        let keys = order.map_or(&[][..], |order| &order.keys);
+        let best = RangeScan::all(view, filters, keys, self.state).into_iter().next();
+        let cost = best.as_ref().map_or(u64::MAX, |best| cost_of(best, order.is_some()));
+        let is_cheaper = |ranges: &Vec<RangeScan>| ranges.iter().map(|range| cost_of(range, false)).sum::<u64>() < cost;
+
+        let union = (cost > ROWS_OF_LIST).then(|| RangeScan::of_alternatives(view, filters, self.state)).flatten();
+        let any_rows = || order.filter(|order| order.keys.is_empty()).and_then(|_| RangeScan::of_whole_key(view));
+        union.filter(is_cheaper).unwrap_or_else(|| Vec::from_iter(best.or_else(any_rows)))
+    }
+
     fn is_from_join(&self, value: &Expr) -> bool {
-        matches!(value, Expr::Placeholder(own) if parameter_index(&own.id) >= Some(self.first_join_value))
+        let Expr::Placeholder(parameter) = value else { return false };
+        parameter_index(&parameter.id).is_some_and(|at| self.join_values.contains(&at))
     }
 }
 
-impl ReadTable {
-    fn of(scan: &TopicScan) -> Option<Self> {
-        let Relation::Table { definition, .. } = &*scan.relation else { return None };
-        let writable = scan.lookup.as_ref().map(|lookup| Arc::clone(&lookup.table));
-        Some(Self { stored: scan.stored.clone()?, topic: definition.topic.clone(), writable })
+impl Operator for Read {
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        let key = self.key_values(&run.values);
+        let rows = match self.rows_with_writes(key.as_deref(), run) {
+            Some(rows) => with_columns(&rows, &self.columns, &self.schema)?,
+            None => self.stored_rows(key, run)?,
+        };
+        run.spend(rows.num_rows())?;
+        Ok(rows)
     }
 }
 
 impl Read {
-    pub fn table(&self) -> Option<&TableHandle> {
-        self.table.as_ref().map(|table| &table.stored)
-    }
-
-    /// Whether the open transaction has changed the rows.
-    pub fn is_written(&self, at: &ReadAt) -> bool {
-        let Some(table) = &self.table else { return false };
-        at.writes.lock().as_ref().is_some_and(|writes| writes.uncommitted(&table.topic).is_some())
-    }
-
-    /// At least the stored rows that `steps` need.
-    pub fn rows(&self, run: &Run, steps: &RowSteps) -> Option<RecordBatch> {
-        // If the table has rejected records, or keys in several partitions, the client must get a notice. Only the scan
-        // of a physical plan sends that.
-        if self.table().map(TableHandle::counts).is_some_and(|(records, lost)| records.rejected + lost != 0) {
-            return None;
-        }
-
-        let Some(key) = self.key_values(&run.values) else {
-            return self.range.as_ref()?.read((&self.view, run.lsn), Some(steps), &run.values, ROWS_MAX).ok()?;
-        };
-        let mut found = self.view.lookup(run.lsn, &key).ok()??;
-        // A view can have a group for NULL, but nothing equals NULL.
-        if key.iter().any(ScalarValue::is_null) {
-            found.clear();
-        }
-        if found.len() == 1 { found.pop() } else { concat_batches(&self.view.schema(), &found).ok() }
-    }
-
-    /// The row of one key of a table that SQL can write, with the changes of the transaction.
-    pub async fn rows_with_writes(
-        &self,
-        shared: &Arc<EngineContext>,
-        at: &Arc<ReadAt>,
-        values: &[ScalarValue],
-    ) -> Option<RecordBatch> {
-        let table = self.table.as_ref().filter(|_| self.range.is_none() && !at.rules().is_as_of)?;
+    /// The rows of whole keys of a table that SQL can write, if the session writes.
+    fn rows_with_writes(&self, key: Option<&[ScalarValue]>, run: &Run<'_>) -> Option<RecordBatch> {
+        let at = run.reading.at;
+        let table = self.input.table.as_ref().filter(|_| at.is_writing() && !at.rules().is_as_of)?;
         let writable = table.writable.as_ref()?;
-        let key = self.key_values(values).filter(|key| !key.iter().any(ScalarValue::is_null))?;
+        let values: Vec<ArrayRef> = match (key, &self.ranges[..]) {
+            (Some(key), _) if key.iter().any(ScalarValue::is_null) => return None,
+            (Some(key), _) => key.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?,
+            (None, [only]) => only.whole_keys(&self.input.view, &run.values, run.rows_left.min(UNORDERED_ROWS_MAX))?,
+            (None, _) => return None,
+        };
 
-        let columns = self.view.key()?;
-        let of_column = |column: &usize| key[columns.iter().position(|own| own == column)?].to_array().ok();
-        let key = writable.definition.primary_key.iter().map(of_column).collect::<Option<Vec<_>>>()?;
-        TableLookup::new(Arc::clone(writable), Some(table.stored.clone()), shared, at).rows(&key).await
+        let columns = self.input.view.key()?;
+        let of_column = |column: &usize| Some(Arc::clone(&values[columns.iter().position(|own| own == column)?]));
+        let values = writable.definition.primary_key.iter().map(of_column).collect::<Option<Vec<_>>>()?;
+        let lookup = TableLookup::new(Arc::clone(writable), Some(table.stored.clone()), run.reading.shared, at);
+        // The lookup waits only if the table is far behind.
+        let rows = lookup.rows(&values).now_or_never()??;
+        self.input.note(None, run);
+        Some(rows)
+    }
+
+    fn stored_rows(&self, key: Option<Vec<ScalarValue>>, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        self.input.check(run)?;
+        let view = &self.input.view;
+        let lsn = run.reading.lsn;
+        let unreadable = |error| self.input.refusal(error);
+
+        if let Some(key) = key {
+            let mut found = view.lookup(lsn, &key).map_err(unreadable)?.ok_or(Refusal::Unreadable)?;
+            // A view can have a group for NULL, but nothing equals NULL.
+            if key.iter().any(ScalarValue::is_null) {
+                found.clear();
+            }
+            self.input.note(None, run);
+            return self.joined(found.iter().map(|rows| with_columns(rows, &self.columns, &self.schema)));
+        }
+        if self.is_exact {
+            return Err(Refusal::Expression);
+        }
+        if let Some(rows) = self.rows_of_ranges(run)? {
+            return Ok(rows);
+        }
+
+        let found = view.all_if_few(lsn, &self.columns).map_err(unreadable)?;
+        run.reading.at.note_read(|| format!("Full scan on {}", view.name()));
+        self.joined(found.ok_or(Refusal::TooManyRows)?.iter().map(|rows| self.with_schema(rows)))
+    }
+
+    /// `None` if there are no ranges, if their index is not ready, or if they have too many rows.
+    fn rows_of_ranges(&self, run: &mut Run<'_>) -> Outcome<Option<RecordBatch>> {
+        let view = &self.input.view;
+        let count = self.order.as_ref().map(|(prefix, _)| run.prefixes[*prefix].count);
+        let count = count.filter(|count| *count <= run.rows_left);
+        let rows_max = if count.is_some() { run.rows_left } else { run.rows_left.min(UNORDERED_ROWS_MAX) };
+
+        let ranges = self.ranges.iter().map(|range| range.with_values(&run.values, count, rows_max));
+        let Some(ranges) = ranges.collect::<Option<Vec<_>>>().filter(|ranges| !ranges.is_empty()) else {
+            return Ok(None);
+        };
+        let found = view.ranges(run.reading.lsn, &ranges, Some(&self.columns), rows_max);
+        let Some(found) = found.map_err(|error| self.input.refusal(error))? else { return Ok(None) };
+
+        let rows = self.with_schema(&found.rows)?;
+        if let Some(((prefix, keys), last)) = self.order.as_ref().zip(found.last) {
+            run.prefixes[*prefix].last = Some(evaluate_all(keys, &rows.slice(last, 1), run)?);
+        }
+        self.ranges.iter().for_each(|range| self.input.note(Some(range), run));
+        Ok(Some(rows))
+    }
+
+    fn with_schema(&self, rows: &RecordBatch) -> Outcome<RecordBatch> {
+        batch(&self.schema, rows.columns().to_vec(), rows.num_rows())
+    }
+
+    fn joined(&self, parts: impl Iterator<Item = Outcome<RecordBatch>>) -> Outcome<RecordBatch> {
+        match <[RecordBatch; 1]>::try_from(parts.collect::<Outcome<Vec<_>>>()?) {
+            Ok([only]) => Ok(only),
+            Err(parts) => Ok(concat_batches(&self.schema, &parts)?),
+        }
     }
 
     /// `None` unless each column of the key has one value.
     fn key_values(&self, values: &[ScalarValue]) -> Option<Vec<ScalarValue>> {
         self.key.as_ref()?.iter().map(|(column, value)| key_value(column, value.scalar(values)?)).collect()
+    }
+}
+
+impl Operator for Count {
+    fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        self.input.check(run)?;
+        let view = &self.input.view;
+        let count = view.count_at(run.reading.lsn).map_err(|error| self.input.refusal(error))?;
+        run.reading.at.note_read(|| format!("Row count of {}", view.name()));
+        batch(&self.schema, vec![Arc::new(Int64Array::from(vec![count.cast_signed()]))], 1)
+    }
+}
+
+impl StoredInput {
+    fn of(scan: &TableScan) -> Option<Self> {
+        let view = stored_rows(scan)?;
+        let provider = source_as_provider(&scan.source).ok()?;
+        let Some(table) = provider.downcast_ref::<TopicScan>() else { return Some(Self { view, table: None }) };
+
+        let Relation::Table { definition, .. } = &*table.relation else { return None };
+        let table = ReadTable {
+            stored: table.stored.clone()?,
+            relation: Arc::clone(&table.relation),
+            topic: definition.topic.clone(),
+            writable: table.lookup.as_ref().map(|lookup| Arc::clone(&lookup.table)),
+        };
+        // A value that does not fit its column fails the read only if the query reads that column.
+        Some(Self { view: view.reading_only(scan.projection.as_deref()), table: Some(table) })
+    }
+
+    /// Gives up unless the stored rows are all that the statement needs.
+    fn check(&self, run: &Run<'_>) -> Outcome<()> {
+        let Some(table) = &self.table else { return Ok(()) };
+        let at = run.reading.at;
+        if at.writes.lock().as_ref().is_some_and(|writes| writes.uncommitted(&table.topic).is_some()) {
+            return Err(Refusal::OwnWrites);
+        }
+
+        // If the table has rejected records, or keys in several partitions, the client must get a notice.
+        let (records, superseded) = table.stored.counts();
+        if records.rejected + superseded > 0 {
+            if !run.reading.sends_reports {
+                return Err(Refusal::Unreadable);
+            }
+            report_omitted(at, &table.relation, &table.stored);
+        }
+        Ok(())
+    }
+
+    fn refusal(&self, error: SnapshotError) -> Refusal {
+        match (&self.table, error) {
+            (Some(table), SnapshotError::NotYet { .. }) => Refusal::Behind(Box::new(table.stored.clone())),
+            (_, error) => error.into(),
+        }
+    }
+
+    fn note(&self, range: Option<&RangeScan>, run: &Run<'_>) {
+        run.reading.at.note_index(&self.view, range.map(|range| &*range.key));
+    }
+}
+
+/// The guess is a few rows if all parts of an index are given, a page for some parts or a limit, and more otherwise.
+fn cost_of(range: &RangeScan, has_limit: bool) -> u64 {
+    match range.equal_parts() {
+        parts if parts == range.key.parts.len() => ROWS_OF_LIST,
+        1.. => 2 * ROWS_OF_LIST,
+        _ if has_limit && (range.ordered_parts() > 0 || !range.is_selective()) => ROWS_OF_PAGE,
+        _ => ROWS_OF_RANGE,
     }
 }
 
@@ -183,7 +333,7 @@ fn key_value(column: &Field, value: ScalarValue) -> Option<ScalarValue> {
 
 /// The expression without columns that `condition` requires `column` to equal.
 fn required_value<'e>(condition: &'e Expr, column: &Field) -> Option<&'e Expr> {
-    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = condition else { return None };
+    let Expr::BinaryExpr(BinaryExpr { left, op: logical::Operator::Eq, right }) = condition else { return None };
     [(&**left, &**right), (&**right, &**left)].into_iter().find_map(|(side, value)| {
         let side = match side {
             Expr::Cast(cast) if is_widening(column.data_type(), cast.field.data_type()) => &*cast.expr,

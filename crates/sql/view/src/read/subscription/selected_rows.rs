@@ -121,8 +121,9 @@ impl RowSelection {
             let values = decode(keys, columns, &schema).map_err(failed)?;
 
             let equal = column_indexes.iter().map(|column_index| Arc::clone(&values[*column_index])).collect();
-            let range = KeyRange { key: &index, equal, from: None, to: None, first: None, rows_max: LOOKUP_ROWS_MAX };
-            let Some(rows) = view.range(at, &range)? else { return Ok(None) };
+            let Some(rows) = view.range(at, KeyRange::of_values(&index, equal), LOOKUP_ROWS_MAX)? else {
+                return Ok(None);
+            };
             // Several groups can find the same row. It is kept only for the last one that it matches, so it is returned
             // once.
             found.push(self.filter(&rows, |matched| *matched == Some(number)).map_err(failed)?);

@@ -545,7 +545,7 @@ impl KeyedView {
                     .rows(&published.result, self.keys.columns(), &storage_key)
                     .map_err(|error| shared.unreadable(error))?
             } else {
-                Some(published.result.get(&storage_key).map_err(|error| shared.unreadable(error))?.to_vec())
+                Some(published.result.get(&storage_key).map_err(|error| shared.unreadable(error))?.into_owned())
             };
 
             found.counts.push(if rows.is_some() { 0 } else { KeyRows::TOO_MANY });

@@ -5,7 +5,7 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_table::{ColumnIdentity, Generation};
 
-use super::oids::{Oids, hashed, int, name, oid, pg_type};
+use super::oids::{hashed, int, name, oid, pg_type};
 use crate::plan::catalog::relations::{default_of, relations};
 use crate::plan::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 use crate::plan::names::SessionNames;
@@ -42,7 +42,7 @@ pub(super) fn pg_attribute(names: &SessionNames) -> SystemTable {
     ];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let rows = relations.iter().flat_map(|relation| {
             let oid = oids.get(relation);
             let columns = relation.columns.fields().iter().enumerate();
@@ -57,9 +57,9 @@ pub(super) fn pg_attrdef(names: &SessionNames) -> SystemTable {
     let fields = vec![oid("oid"), oid("adrelid"), Field::new("adnum", DataType::Int16, true), text("adbin")];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let mut rows = Vec::new();
-        for relation in &relations {
+        for relation in relations.iter() {
             let table = oids.get(relation);
             for (at, field) in relation.columns.fields().iter().enumerate() {
                 let Some(default) = default_of(field) else { continue };

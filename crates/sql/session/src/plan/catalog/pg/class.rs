@@ -74,16 +74,11 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
     let sequences = sequences(names);
     let roles = Roles::of(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
-        let sequences = sequences.iter().filter_map(|sequence| sequence_class_row(sequence, &relations, &oids, &roles));
+        let oids = relations.oids();
+        let sequences = sequences.iter().filter_map(|sequence| sequence_class_row(sequence, &relations, oids, &roles));
         let indexes = oids.indexes(&relations).into_iter();
-        let indexes = indexes.map(|(relation, index, oid)| index_class_row(relation, index, oid, &oids, &roles));
-        Ok(relations
-            .iter()
-            .map(|relation| class_row(relation, &oids, &roles))
-            .chain(indexes)
-            .chain(sequences)
-            .collect())
+        let indexes = indexes.map(|(relation, index, oid)| index_class_row(relation, index, oid, oids, &roles));
+        Ok(relations.iter().map(|relation| class_row(relation, oids, &roles)).chain(indexes).chain(sequences).collect())
     })
 }
 
@@ -200,7 +195,7 @@ pub(super) fn pg_tables(names: &SessionNames) -> SystemTable {
 }
 
 fn of_kind(names: &SessionNames, kind: RelationKind) -> Vec<RelationInfo> {
-    relations(names).into_iter().filter(|relation| relation.kind == kind).collect()
+    relations(names).iter().filter(|relation| relation.kind == kind).cloned().collect()
 }
 
 pub(super) fn pg_views(names: &SessionNames) -> SystemTable {

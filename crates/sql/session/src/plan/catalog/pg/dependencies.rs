@@ -15,7 +15,7 @@ use daybook_text::stored_name;
 
 use super::attribute::default_oid;
 use super::class::flag;
-use super::oids::{Oids, hashed, int, name, oid, schema_oid};
+use super::oids::{hashed, int, name, oid, schema_oid};
 use super::roles::OWNER;
 use super::table_oids::{PG_ATTRDEF, PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_REWRITE};
 use crate::plan::catalog::sequences::sequences;
@@ -39,7 +39,7 @@ pub(super) fn pg_depend(names: &SessionNames) -> SystemTable {
     let sequences = sequences(names);
     let definitions = Arc::clone(&names.definitions);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let stored = |relation: &RelationInfo| stored_name(Some(&relation.schema_name), &relation.name);
         let by_name = BTreeMap::from_iter(relations.iter().map(|relation| (stored(relation), oids.get(relation))));
 
@@ -77,7 +77,7 @@ pub(super) fn pg_rewrite(names: &SessionNames) -> SystemTable {
 
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let views = relations.iter().filter(|relation| has_rule(relation)).map(|view| oids.get(view));
         let rows = views.map(|view| {
             let mut row = vec![int(rule_oid(view)), texts("_RETURN"), int(view), texts("1"), texts("O"), flag(true)];

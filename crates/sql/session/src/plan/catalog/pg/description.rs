@@ -10,7 +10,7 @@ use datafusion::logical_expr::ScalarFunctionArgs;
 use daybook_sql_catalog::Commented;
 use daybook_text::stored_name;
 
-use super::oids::{Oids, int, oid, schema_oid};
+use super::oids::{int, oid, schema_oid};
 use super::table_oids::{PG_CLASS, PG_NAMESPACE, catalog_oid};
 use crate::plan::catalog::system_table::{SystemTable, integer, text, texts};
 use crate::plan::catalog::{relations, schemas};
@@ -71,7 +71,7 @@ fn comments(names: &SessionNames) -> BTreeMap<Described, String> {
     }
 
     let relations = relations(names);
-    let oids = Oids::of(&relations);
+    let oids = relations.oids();
     for relation in relations.iter().filter(|relation| relation.kind != crate::plan::catalog::RelationKind::System) {
         let Some(found) = names.definitions.get(&stored_name(Some(&relation.schema_name), &relation.name)) else {
             continue;

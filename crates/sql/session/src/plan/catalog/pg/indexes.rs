@@ -12,7 +12,7 @@ use daybook_text::quoted;
 
 use super::checks::check_row;
 use super::class::{flag, smallint};
-use super::oids::{Oids, int, letter, name, oid, schema_oid};
+use super::oids::{int, letter, name, oid, schema_oid};
 use super::operator_classes::class_of;
 use crate::plan::catalog::relations::IndexInfo;
 use crate::plan::catalog::system_table::{Row, SystemTable, bigint, boolean, integer, text, texts};
@@ -40,7 +40,7 @@ pub(super) fn pg_indexes(names: &SessionNames) -> SystemTable {
     let relations = relations(names);
     SystemTable::new(fields, move || {
         let mut rows = Vec::new();
-        for relation in &relations {
+        for relation in relations.iter() {
             for index in &relation.indexes {
                 let mut row = [&relation.schema_name, &relation.name, &index.name].map(texts).to_vec();
                 row.extend([ScalarValue::Utf8(None), texts(index_definition(relation, index, 0))]);
@@ -59,7 +59,7 @@ pub(super) fn pg_stat_user_indexes(names: &SessionNames) -> SystemTable {
 
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let mut rows = Vec::new();
         for (relation, index, oid) in oids.indexes(&relations) {
             let mut row = vec![int(oids.get(relation)), int(oid)];
@@ -98,7 +98,7 @@ pub(super) fn pg_index(names: &SessionNames) -> SystemTable {
     ];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let indexes = oids.indexes(&relations).into_iter();
         indexes.map(|(relation, index, oid)| index_row(relation, index, oid, oids.get(relation))).collect()
     })
@@ -164,7 +164,7 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
     ];
     let relations = relations(names);
     SystemTable::new(fields, move || {
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let mut rows = Vec::new();
         for (relation, index, oid) in oids.indexes(&relations) {
             if index.constraint_type().is_some() {
@@ -177,7 +177,7 @@ pub(super) fn pg_constraint(names: &SessionNames) -> SystemTable {
             }
         }
 
-        for relation in &relations {
+        for relation in relations.iter() {
             for check in relation.checks() {
                 rows.push(check_row(relation, oids.get(relation), check)?);
             }

@@ -28,6 +28,7 @@ pub(crate) fn schema_oid(name: &str) -> i32 {
 }
 
 /// Relation OIDs, derived from names so that they stay stable when other relations are created or dropped.
+#[derive(Debug)]
 pub(crate) struct Oids {
     by_name: HashMap<(String, String), i32>,
 }

@@ -9,7 +9,7 @@ use daybook_query::{CreatePolicy, PolicyCommand, PolicyCondition};
 use daybook_sql_catalog::CatalogItem;
 use daybook_text::PUBLIC;
 
-use super::oids::{Oids, hashed, int, name, oid};
+use super::oids::{hashed, int, name, oid};
 use super::roles::Roles;
 use crate::plan::catalog::relations;
 use crate::plan::catalog::system_table::{SystemTable, boolean, list, text, texts};
@@ -28,7 +28,7 @@ pub(super) fn pg_policy(names: &SessionNames) -> SystemTable {
 
         let relations = relations(&names);
         let roles = Roles::of(&names);
-        let oids = Oids::of(&relations);
+        let oids = relations.oids();
         let rows = visible(&names).filter_map(|(stored, policy)| {
             let own = (schema_of(&policy), policy.relation.name.as_str());
             let relation = relations.iter().find(|each| (each.schema_name.as_str(), each.name.as_str()) == own)?;
