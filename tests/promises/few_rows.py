@@ -26,7 +26,7 @@ NEWEST = "ORDER BY o.placed DESC, o.id DESC LIMIT 20"
 SHORT = {
     "SELECT {n} + 1": [],
     "SELECT * FROM regions WHERE id <> {n} ORDER BY city": ["Full scan on regions"],
-    "SELECT count(*) FROM (SELECT 1 FROM orders WHERE total <> {n} LIMIT 3) some": ["Key scan on orders (id)"],
+    "SELECT count(*) FROM (SELECT 1 FROM orders WHERE total <> {n} LIMIT 3) few": ["Key scan on orders (id)"],
     "SELECT count(*) FROM orders": ["Row count of orders"],
     "SELECT min(id), max(id), max(placed) FROM orders": ["Key scan on orders (id)", "Index scan on orders (placed, id)"],
     "SELECT max(id) FROM orders WHERE status = 'open' AND id < {n}": ["Index scan on orders (status, id)"],
@@ -155,13 +155,15 @@ def test_a_cached_plan_gets_the_time_and_the_settings_of_each_execution():
                 "CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant'))")
         with app.connect("web") as session:
             session.prepare_threshold = 0
+            times = []
             for id in range(6):
                 tenant = "ab"[id % 2]
                 with session.transaction():
                     assert session.execute("SELECT set_config('app.tenant', %s, true)", [tenant]).fetchall() == [(tenant,)]
-                    [(now,)] = session.execute("SELECT now()")
                     added = session.execute("INSERT INTO notes (id, tenant) VALUES (%s, current_setting('app.tenant')) RETURNING tenant, at", [id])
-                    assert added.fetchall() == [(tenant, now)]
+                    [(now,)] = session.execute("SELECT now()")
+                    assert added.fetchall() == [(tenant, now)] and now not in times
+                    times.append(now)
                     changed = session.execute("UPDATE notes SET at = now() WHERE id <= %s RETURNING id, at", [id])
                     assert sorted(changed) == [(own, now) for own in range(id % 2, id + 1, 2)]
 

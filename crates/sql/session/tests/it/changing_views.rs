@@ -191,7 +191,7 @@ async fn an_index_is_used_until_it_is_dropped() {
         client.done(change).await;
         wait_for(&mut client, "SELECT name, view, columns, ready FROM daybook.indexes", &["spend_n_idx|spend|n|true"])
             .await;
-        assert_eq!(client.rows(&format!("EXPLAIN {query}")).await[0], "KeyLookup");
+        assert_eq!(client.rows(&format!("EXPLAIN {query}")).await[1], "Index scan on spend (n)");
         assert_eq!(client.sorted(query).await, rows);
     }
 
@@ -199,7 +199,7 @@ async fn an_index_is_used_until_it_is_dropped() {
         assert_eq!(client.error(&format!("CREATE INDEX ON {target}")).await.sqlstate, code);
     }
     client.done("DROP INDEX spend_n_idx").await;
-    assert_ne!(client.rows(&format!("EXPLAIN {query}")).await[0], "KeyLookup");
+    assert_eq!(client.rows(&format!("EXPLAIN {query}")).await[1], "Full scan on spend");
 }
 
 #[tokio::test]

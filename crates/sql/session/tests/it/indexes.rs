@@ -137,7 +137,7 @@ async fn expressions_lists_and_prefixes_need_no_physical_plan() {
         ("WHERE (at AT TIME ZONE 'UTC')::DATE = '2026-01-03' ORDER BY id", none(), "((at AT TIME ZONE 'UTC')::DATE)"),
     ] {
         let plan = plan_of(&mut client, &format!("SELECT id FROM people {rest}"), &parameters).await;
-        if !plan.starts_with(&format!("KeyLookup\nIndex scan on people ({index})")) {
+        if !plan.starts_with("Short plan") || !plan.contains(&format!("Index scan on people ({index})")) {
             unused.push(format!("{rest}: {plan}"));
         }
     }

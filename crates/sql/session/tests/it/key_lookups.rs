@@ -25,7 +25,8 @@ async fn a_lookup_gives_the_rows_of_a_scan() {
         let found = client.rows_of(query, &parameters).await.unwrap();
         assert_eq!(found, client.rows_of(&query.replace("kept", "scanned"), &parameters).await.unwrap(), "{query}");
         assert_eq!(found.len(), count, "{query}");
-        assert_eq!(client.rows_of(&format!("EXPLAIN {query}"), &parameters).await.unwrap()[0], "KeyLookup", "{query}");
+        let plan = client.rows_of(&format!("EXPLAIN {query}"), &parameters).await.unwrap();
+        assert!(plan[0].starts_with("Short plan") && plan[1].starts_with("Key scan"), "{query}: {plan:?}");
     }
     assert_eq!(client.error("SELECT 1 / (k - 1) FROM kept WHERE k = 1 AND customer = 'ann'").await.sqlstate, "22012");
     assert_eq!(client.error("SELECT 1 / 0.0 FROM kept WHERE k = 1 AND customer = 'absent'").await.sqlstate, "22012");

@@ -18,9 +18,9 @@ async fn a_view_is_looked_up_by_its_key() {
     // The error is the same as with a regular plan.
     assert_eq!(client.error("SELECT 1 / (n - 2) FROM spend WHERE customer = 'ann'").await.sqlstate, "22012");
     let plan = client.rows("EXPLAIN SELECT total FROM spend WHERE customer = 'ann'").await.join("\n");
-    assert!(plan.contains("KeyLookup") && !plan.contains("ChunkScanExec"), "{plan}");
+    assert!(plan.starts_with("Short plan") && plan.contains("Key scan on spend"), "{plan}");
     let plan = client.rows("EXPLAIN SELECT total FROM spend WHERE n = 1").await.join("\n");
-    assert!(plan.contains("ChunkScanExec"), "{plan}");
+    assert!(plan.contains("Full scan on spend"), "{plan}");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests *short plans*, which read a few rows by keys without a physical plan. Queries that differ only in their
+//! Tests *short plans*, which read a few rows without a physical plan. Queries that differ only in their
 //! constants share such a plan, also between sessions.
 
 use datafusion::arrow::datatypes::DataType;
@@ -21,7 +21,7 @@ const INDEXES: &str =
     "CREATE INDEX ON sales (customer, id); CREATE INDEX ON customers (token); CREATE INDEX ON customers (name);
     CREATE INDEX ON customers (joined); CREATE INDEX ON customers ((doc ->> 'tag'))";
 
-/// `{}` stands for a number. One shared plan answers each query for all [`NUMBERS`].
+/// `{}` stands for a number. One shared plan answers each query from the second of [`NUMBERS`] on.
 const SHARED: &[&str] = &[
     "SELECT * FROM customers WHERE id = {}",
     "/* a comment with 'a quote */ SELECT id * {} + 1, upper(name) FROM customers WHERE id = {} - 1; -- and {}",
@@ -51,6 +51,10 @@ const SHARED: &[&str] = &[
     "SELECT id FROM sales s WHERE id BETWEEN {} AND 30 AND NOT EXISTS (SELECT FROM customers WHERE id = s.customer) ORDER BY 1",
     "SELECT id, (SELECT count(*) FROM items WHERE sale = s.id) FROM sales s WHERE id IN ({}, 99) ORDER BY 1",
     "SELECT name FROM customers WHERE id = (SELECT customer FROM sales WHERE id = {} + 20)",
+    "SELECT id FROM sales WHERE (customer, id) > ({}, 40) ORDER BY customer, id LIMIT 3",
+    "SELECT id FROM sales WHERE id = {} OR customer = {} ORDER BY id",
+    "SELECT c.id, s.id FROM customers c, LATERAL (SELECT id FROM sales WHERE customer = c.id ORDER BY id LIMIT 2) s \
+     WHERE c.id = {} ORDER BY 2",
     "SELECT id FROM customers WHERE id = {} UNION ALL SELECT line FROM items WHERE sale = {} ORDER BY 1",
 ];
 
@@ -114,7 +118,7 @@ async fn queries_of_one_shape_share_a_plan_and_have_the_results_of_physical_plan
 
         let after = node.sql.shared_plan_counts();
         let counts = (after.made - before.made, after.runs - before.runs);
-        problems.extend((SHARED.contains(form) && counts != (1, 4)).then(|| format!("{form}\n  {counts:?}")));
+        problems.extend((SHARED.contains(form) && counts != (1, 3)).then(|| format!("{form}\n  {counts:?}")));
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
@@ -164,7 +168,7 @@ async fn a_thousand_users_share_one_plan_and_get_only_their_rows() {
         clients.push(client);
     }
     let after = node.sql.shared_plan_counts();
-    assert_eq!((after.made - before.made, after.runs - before.runs), (1, 1000));
+    assert_eq!((after.made - before.made, after.runs - before.runs), (1, 999));
 
     // Other policies apply to the administrator, and the setting of another user is missing.
     assert_eq!(server.rows(&page(0)).await.len(), 20);
@@ -229,7 +233,7 @@ async fn writes_by_key_share_a_plan_and_see_their_transaction() {
     client.done("COMMIT").await;
 
     let after = node.sql.shared_plan_counts();
-    assert_eq!((after.made - before.made, after.runs - before.runs), (2, 6));
+    assert_eq!((after.made - before.made, after.runs - before.runs), (2, 4));
     assert_eq!(client.rows("SELECT count FROM items WHERE sale < 4 AND line = 0 ORDER BY sale").await, ["213", "6"]);
 }
 
