@@ -1,15 +1,27 @@
 // node-postgres against the SQL listener. The address is HTTP,SQL.
 "use strict";
 
+const { once } = require("node:events");
 const { createRequire } = require("node:module");
 const path = require("node:path");
+const { buffer } = require("node:stream/consumers");
+const { pipeline } = require("node:stream/promises");
 
 const packages = createRequire(path.join(process.env.NODE_PACKAGES, "package.json"));
-const { Client, Pool } = packages("pg");
+const { Client, Pool, Query, types } = packages("pg");
 const Cursor = packages("pg-cursor");
-const { equal, that, soon, main } = require("./scenario.js");
+const copyStreams = packages("pg-copy-streams");
+const { equal, eventually, that, soon, main } = require("./scenario.js");
 
 const COLUMNS = "id BIGINT, customer TEXT, amount DECIMAL(18,2), paid BOOLEAN, at TIMESTAMPTZ FROM TIMESTAMP";
+// One value of each type. The driver reads a date, and a timestamp without a zone, in the local time zone.
+const VALUES = {
+  boolean: true, smallint: -7, integer: 2 ** 31 - 1, bigint: "-9223372036854775808", real: 0.5, "double precision": 1e300,
+  numeric: "-12345678901234567890.123456789012", "numeric(8, 2)": "1.50", text: 'çelik, "q"', "varchar(9)": "a b", "char(3)": "abc",
+  bytea: Buffer.from([0, 255]), uuid: "123e4567-e89b-12d3-a456-426614174000", json: { a: [1, null] }, jsonb: { a: [1, null] },
+  date: new Date(2024, 1, 29), time: "01:02:03.000004", timestamp: new Date(2024, 1, 29, 1, 2, 3, 4), timestamptz: new Date("2024-02-29T01:02:03.004Z"),
+  interval: types.getTypeParser(types.builtins.INTERVAL)("1 year 2 mons -3 days +04:05:06.007"),
+};
 
 class Store {
   lacks = {};
@@ -99,6 +111,81 @@ const scenarios = {
     }
     const { rows: [{ count }] } = await db.query(`SELECT count(*) FROM ${name} WHERE id = ANY($1) AND customer = $2`, [[1, 2, 4], "bob"]);
     equal("2", count, "an array");
+  },
+
+  async columns_and_arrays(store) {
+    const db = await store.connect();
+    for (const [number, [kind, value]] of Object.entries(VALUES).entries()) {
+      const table = `${store.name}_${number}`;
+      // Daybook's own tables cannot have an array of char(n).
+      const array = kind.startsWith("char(") ? "text[]" : `${kind}[]`;
+      const values = [value, null, [value, null]];
+      // The driver converts the elements of a numeric array to floating-point numbers.
+      const want = [[value, null, [kind.startsWith("numeric") ? Number(value) : value, null]]];
+      const rows = async (text, values) => (await db.query({ text, values, rowMode: "array" })).rows;
+      equal(want, await rows(`SELECT $1::${kind}, $2::${kind}, $3::${array}`, values), `parameters of ${kind}`);
+
+      await db.query(`CREATE TABLE ${table} (one ${kind}, absent ${kind}, many ${array})`);
+      await db.query(`INSERT INTO ${table} VALUES ($1, $2, $3)`, values);
+      equal(want, await rows(`SELECT * FROM ${table}`), `columns of ${kind}`);
+    }
+  },
+
+  // The driver has no call for batches. Applications send one array per column, or repeat a prepared statement in a transaction.
+  async batches(store) {
+    const db = await store.connect();
+    await db.query(`CREATE TABLE ${store.name} (id int PRIMARY KEY, name text)`);
+    const rows = Array.from({ length: 200 }, (_, id) => ({ id, name: id % 7 ? `name ${id}` : null }));
+    const unnest = `INSERT INTO ${store.name} SELECT * FROM unnest($1::int[], $2::text[])`;
+    const first = rows.slice(0, 100);
+    equal(100, (await db.query(unnest, [first.map((row) => row.id), first.map((row) => row.name)])).rowCount, "one array per column");
+
+    await db.query("BEGIN");
+    for (const { id, name } of rows.slice(100)) await db.query({ name: "add", text: `INSERT INTO ${store.name} VALUES ($1, $2)`, values: [id, name] });
+    await db.query("COMMIT");
+
+    const error = await refused("23505", "a repeated key", () => db.query(unnest, [[200, 0], ["new", "again"]]));
+    equal(`${store.name}_pkey`, error.constraint, "the constraint");
+    equal(rows, (await db.query(`SELECT * FROM ${store.name} ORDER BY id`)).rows, "the rows of the successful batches");
+  },
+
+  async copy(store) {
+    const db = await store.connect();
+    await db.query(`CREATE TABLE ${store.name} (id int PRIMARY KEY, name text)`);
+    const select = `SELECT * FROM ${store.name} ORDER BY id`;
+    const copyOut = (format) => buffer(db.query(copyStreams.to(`COPY (${select}) TO STDOUT (FORMAT ${format})`)));
+    const copyIn = async (format, data) => {
+      const stream = db.query(copyStreams.from(`COPY ${store.name} FROM STDIN (FORMAT ${format})`));
+      await pipeline([data], stream);
+      return stream.rowCount;
+    };
+
+    const csv = '1,çelik\n2,\n3,"a,""b""\n"\n';
+    const rows = [{ id: 1, name: "çelik" }, { id: 2, name: null }, { id: 3, name: 'a,"b"\n' }];
+    equal(3, await copyIn("csv", csv), "the number of rows");
+    equal(csv, String(await copyOut("csv")), "the rows as CSV");
+    for (const format of ["text", "binary"]) {
+      const data = await copyOut(format);
+      await db.query(`DELETE FROM ${store.name}`);
+      equal(3, await copyIn(format, data), `the number of rows in ${format}`);
+      equal(rows, (await db.query(select)).rows, `the rows from ${format}`);
+    }
+
+    await refused("22P02", "an invalid number", () => copyIn("csv", "4,new\nfive,new\n"));
+    equal(rows, (await db.query(select)).rows, "the rows after a failed copy");
+  },
+
+  async cancel(store) {
+    const [db, observer] = [await store.connect(), await store.connect()];
+    const sleep = new Query("SELECT pg_sleep(3600)");
+    const ended = refused("57014", "a cancelled statement", () => once(db.query(sleep), "end"));
+    const active = "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";
+    await eventually("the sleep", async () => (await observer.query(active, [db.processID])).rowCount);
+
+    // A client that is not connected sends the cancel request.
+    new Client(store.settings()).cancel(db, sleep);
+    await soon(ended, "the end of the statement");
+    equal([{ one: 1 }], (await db.query("SELECT 1::int AS one")).rows, "the next statement");
   },
 
   async cursor(store) {

@@ -12,6 +12,11 @@ ORDERS = [
 COLUMNS = "id BIGINT, customer TEXT, amount DECIMAL(18,2), paid BOOLEAN, at TIMESTAMPTZ FROM TIMESTAMP"
 
 
+def array_type(kind):
+    """Daybook's own tables cannot have an array of char(n)."""
+    return "text[]" if kind.startswith("char(") else f"{kind}[]"
+
+
 class Orders:
     """A topic of orders with a unique name."""
 

@@ -9,10 +9,10 @@ import uuid
 import psycopg
 from psycopg import errors
 from psycopg.rows import dict_row
-from psycopg.types.json import Jsonb
+from psycopg.types.json import Json, Jsonb
 
 from scenario import Wrong, equal, main, scenario, that
-from sql_orders import ORDERS, Orders
+from sql_orders import ORDERS, Orders, array_type
 
 UTC = datetime.timezone.utc
 VALUES = [
@@ -27,6 +27,14 @@ VALUES = [
     ("'123e4567-e89b-12d3-a456-426614174000'::uuid", uuid.UUID("123e4567-e89b-12d3-a456-426614174000")),
     ("'{\"a\": [1, null]}'::jsonb", {"a": [1, None]}), ("ARRAY[1, 2, 3]::bigint[]", [1, 2, 3]), ("ARRAY['a', 'b c']", ["a", "b c"]),
 ]
+# One value of each type.
+TYPED_VALUES = {
+    "boolean": True, "smallint": -7, "integer": 2**31 - 1, "bigint": -2**63, "real": 0.5, "double precision": 1e300,
+    "numeric": decimal.Decimal("-12345678901234567890.123456789012"), "numeric(8, 2)": decimal.Decimal("1.50"), "text": 'çelik, "q"',
+    "varchar(9)": "a b", "char(3)": "abc", "bytea": b"\0\xff", "uuid": uuid.UUID(int=7), "json": {"a": [1, None]}, "jsonb": {"a": [1, None]},
+    "date": datetime.date(2024, 2, 29), "time": datetime.time(1, 2, 3, 4), "timestamp": datetime.datetime(2024, 2, 29, 1, 2, 3, 4),
+    "timestamptz": datetime.datetime(2024, 2, 29, tzinfo=UTC), "interval": datetime.timedelta(days=3, microseconds=5),
+}
 
 
 class Store(Orders):
@@ -85,6 +93,21 @@ def parameters(store):
     equal((3,), store.db.execute(count + "id = ANY(%s)", [[5, 6, 7]]).fetchone(), "an array")
     equal((501,), store.db.execute(count + "amount > %s", [decimal.Decimal("500.499")]).fetchone(), "digits beyond the column's")
     equal((500,), store.db.execute(count + "paid = %s", [True]).fetchone(), "truth")
+
+
+@scenario
+def columns_and_arrays(store):
+    for number, (kind, value) in enumerate(TYPED_VALUES.items()):
+        table = f"{store.name}_{number}"
+        parameter = {"json": Json, "jsonb": Jsonb}[kind](value) if isinstance(value, dict) else value
+        parameters, row = [parameter, None, [parameter, None]], (value, None, [value, None])
+        store.db.execute(f"CREATE TABLE {table} (one {kind}, absent {kind}, many {array_type(kind)})")
+        store.db.cursor().executemany(f"INSERT INTO {table} VALUES (%s, %s, %s)", [parameters] * 2)
+
+        for binary in [False, True]:
+            casts = store.db.execute(f"SELECT %s::{kind}, %s::{kind}, %s::{array_type(kind)}", parameters, binary=binary)
+            equal([row], casts.fetchall(), f"parameters of {kind}, binary {binary}")
+            equal([row] * 2, store.db.execute(f"SELECT * FROM {table}", binary=binary).fetchall(), f"columns of {kind}, binary {binary}")
 
 
 @scenario
