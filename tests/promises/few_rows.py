@@ -195,3 +195,13 @@ def test_cached_catalogs_follow_definitions_rights_roles_and_temporary_tables():
             owner.execute("RESET ROLE; CREATE TEMPORARY TABLE own_c (id int)")
             expect(owner, listed, "own_a", "own_b", "own_c")
             expect(session, listed, "own_a")
+
+
+def test_explain_writes_types_and_constants_as_in_sql():
+    query = "SELECT count(*) FROM orders WHERE status = 'it''s' AND total > 2.5 AND placed > '2027-01-02' AND id::bigint * 2 > customer"
+    with Deployment() as app, app.connect() as session:
+        session.execute(SHOP[1])
+        for statement in (f"VERBOSE {query}", f"CREATE MATERIALIZED VIEW counted AS {query}"):
+            plan = "\n".join(plan_of(session, statement))
+            assert all(part in plan for part in ("count(1)", "= 'it''s'", "> 2.50", "> '2027-01-02 00:00:00'", "AS bigint")), plan
+            assert not any(name in plan for name in ("Int32", "Int64", "Utf8", "Decimal", "Timestamp")), plan

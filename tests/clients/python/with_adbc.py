@@ -1,7 +1,4 @@
-"""ADBC with its defaults. It reads results with binary COPY, sends Arrow values in binary, and begins a transaction itself.
-
-The uses of `adbc_ingest` that Daybook does not support are listed in docs/reference/sql/connecting.md.
-"""
+"""ADBC with its defaults. It reads results with binary COPY, sends Arrow values in binary, and begins a transaction itself."""
 
 import concurrent.futures
 import datetime
@@ -88,6 +85,7 @@ def ingested_types(store):
     columns = {"id": [1, 2]}
     for kind, value in ARROW_VALUES.items():
         columns[kind] = pyarrow.array([value, None])
+        columns[f"{kind} array"] = pyarrow.ListArray.from_arrays([0, 2, 2], columns[kind])
     data = pyarrow.table(columns)
     equal(2, store.cursor.adbc_ingest(store.name, data.append_column("price", [[decimal.Decimal("-1.25"), None]])), "the number of rows")
     store.db.commit()
@@ -107,12 +105,14 @@ def ingest_modes(store):
     def expect(ids, what):
         equal([(id,) for id in ids], store.committed(f"SELECT id FROM {store.name} ORDER BY id"), what)
 
-    for mode, ids in [("create", range(1000)), ("replace", range(5))]:
+    for mode, ids, stored in [("create", range(1000), range(1000)), ("append", range(1000, 2000), range(2000)),
+                              ("create_append", range(2000, 2010), range(2010)), ("replace", range(5), range(5))]:
         ingest(mode, ids)
         store.db.commit()
-        expect(ids, f"after {mode}")
+        expect(stored, f"after {mode}")
 
-    ingest("replace", [5])
+    ingest("append", [5])
+    expect(range(5), "before the commit")
     store.db.rollback()
     expect(range(5), "after the rollback")
 
@@ -129,6 +129,7 @@ def batches(store):
     store.db.commit()
 
     store.refused("23505", store.cursor.executemany, insert, [(100, "new"), (0, "again")])
+    store.refused("23505", store.cursor.adbc_ingest, store.name, pyarrow.table({"id": [100, 0]}), "append")
     equal(rows[:98], store.committed(f"SELECT * FROM {store.name} ORDER BY id"), "the rows of the successful batches")
 
 
@@ -165,7 +166,7 @@ def refusals(store):
     store.refused("22012", store.rows, "SELECT 1 / $1", 0)
     store.refused("22P02", store.rows, "SELECT $1::int", "x")
     for sqlstate, columns in [("23502", {"id": [1, None]}), ("23514", {"id": [1, 0]})]:
-        store.refused(sqlstate, store.cursor.executemany, f"INSERT INTO {store.name} VALUES ($1)", pyarrow.table(columns))
+        store.refused(sqlstate, store.cursor.adbc_ingest, store.name, pyarrow.table(columns), "append")
     equal([], store.rows(f"SELECT * FROM {store.name}"), "the rows after the failed writes")
 
 

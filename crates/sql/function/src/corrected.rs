@@ -12,7 +12,7 @@ use datafusion::arrow::array::{
     Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray, StringArray, UInt32Array, make_comparator,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
-use datafusion::arrow::compute::{SortOptions, cast, nullif, take};
+use datafusion::arrow::compute::{SortOptions, cast, nullif, sort, take};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::SessionStateDefaults;
@@ -244,12 +244,32 @@ fn add_element(inner: &ScalarUDF, mut args: ScalarFunctionArgs) -> Result<ArrayR
 
 /// `x = ANY(array)` is false for an empty array, and NULL if nothing matches and an element is NULL.
 fn array_has(inner: &ScalarUDF, args: ScalarFunctionArgs) -> Result<ArrayRef> {
+    // DataFusion would search all of a constant list for each row.
+    if let [ColumnarValue::Scalar(ScalarValue::List(list)), ColumnarValue::Array(values)] = &args.args[..]
+        && list.is_valid(0)
+        && list.value_type() == *values.data_type()
+        && !(values.data_type().is_floating() || values.data_type().is_nested() || values.data_type().is_null())
+    {
+        return search_sorted(&sort(&list.value(0), None)?, values);
+    }
+
     let lists = args.args[0].to_array(args.number_rows)?;
     let found = original(inner, args)?;
     let (Some(lists), Some(matches)) = (lists.as_list_opt::<i32>(), found.as_boolean_opt()) else { return Ok(found) };
     let results = lists.iter().zip(matches).map(|(list, found)| match list? {
         list if list.is_empty() => Some(false),
         list => found.filter(|found| *found || list.logical_null_count() == 0),
+    });
+    Ok(Arc::new(results.collect::<BooleanArray>()))
+}
+
+/// `= ANY(items)` for each of `values`.
+fn search_sorted(items: &ArrayRef, values: &ArrayRef) -> Result<ArrayRef> {
+    let compare = make_comparator(items, values, SortOptions::default())?;
+    let indexes = Vec::from_iter(0..items.len());
+    let results = (0..values.len()).map(|row| {
+        let is_found = values.is_valid(row) && indexes.binary_search_by(|item| compare(*item, row)).is_ok();
+        (is_found || items.is_empty() || values.is_valid(row) && items.null_count() == 0).then_some(is_found)
     });
     Ok(Arc::new(results.collect::<BooleanArray>()))
 }

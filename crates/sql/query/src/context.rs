@@ -359,7 +359,8 @@ impl QueryContext {
 
     /// The optimized plans of a query and of its separate subqueries, from [`QueryPlans::with_subqueries`].
     pub fn nested(&self, plan: LogicalPlan, parameter_count: usize) -> Result<NestedPlan, SqlError> {
-        let separated = shared_rows::unmark_single(plan).and_then(|plan| nested::separate(plan, parameter_count));
+        let separated = shared_rows::unmark_single(plan)
+            .and_then(|plan| nested::separate(plan, parameter_count, self.state.udf("array_has")?));
         let mut separated = separated.map_err(to_sql_error)?;
         for plan in separated.subqueries.iter_mut().map(|own| &mut own.plan).chain([&mut separated.main]) {
             *plan = self.optimize(plan)?;

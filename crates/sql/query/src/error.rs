@@ -14,7 +14,7 @@ use daybook_text::sqlstate;
 
 use crate::SqlError;
 use crate::rewrite::without_marks;
-use type_names::with_sql_types;
+pub use type_names::with_sql_types;
 
 /// Occurs in the names of the columns and relations that the planner adds. A message must not show them.
 const INTERNAL_PREFIX: &str = "daybook_";

@@ -87,7 +87,7 @@ mod tests;
 pub use bind::expansion::check_expansion;
 pub use bound_columns::type_category;
 pub use context::{Extras, QueryContext, QueryPlans, finish_view_plan, result_columns};
-pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall};
+pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall, SubqueryForm};
 pub use daybook_function::{
     FOLD_INPUT, Fold, NOW_FUNCTIONS, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants,
     bytea_of_text, fold_of_window, jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
@@ -95,7 +95,7 @@ pub use daybook_function::{
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
 pub use direct_inputs::{DirectInputs, FindFunction};
-pub use error::to_sql_error;
+pub use error::{to_sql_error, with_sql_types};
 pub use file_calls::{FileCall, FileFormat};
 pub use fixed_times::with_offsets_of;
 pub use internal_schemas::WRITTEN_SCHEMA;

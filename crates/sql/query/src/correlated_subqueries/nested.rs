@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The subquery becomes the query `SELECT max(o.at) FROM orders o WHERE o.customer = $2`, and a [`SubqueryCall`] with the
-//! argument `c.id` takes its place. A `LATERAL` relation becomes a [`LateralJoin`]. The optimizer then treats each plan
+//! argument `c.id` takes its place. `x IN (SELECT …)` becomes `x = ANY(…)` of a call that returns a list, unless it is a
+//! whole condition, which a join serves better. A `LATERAL` relation becomes a [`LateralJoin`]. The optimizer then treats each plan
 //! on its own. To it, a call is an ordinary function, so it does not move one below the barrier of a row policy.
 
 use std::cmp::Ordering;
@@ -16,11 +17,11 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result, ScalarValue, exec_err, not_impl_err};
-use datafusion::logical_expr::expr::Placeholder;
+use datafusion::logical_expr::expr::{Placeholder, SetQuantifier};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, merge_schema};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, Extension, Join, LogicalPlan, LogicalPlanBuilder, ReturnFieldArgs, ScalarFunctionArgs,
+    ColumnarValue, Expr, ExprSchemable, Extension, Join, LogicalPlan, LogicalPlanBuilder, Operator, ReturnFieldArgs, ScalarFunctionArgs,
     ScalarUDF, ScalarUDFImpl, Signature, Subquery, UserDefinedLogicalNodeCore, Volatility, lit,
 };
 
@@ -46,15 +47,24 @@ pub struct NestedQuery {
     pub argument_types: Vec<DataType>,
 }
 
-/// The function that stands for a scalar subquery, or for `EXISTS`.
+/// The function that stands for a subquery in an expression.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct SubqueryCall {
     /// An index into [`NestedPlan::subqueries`].
     pub subquery: usize,
-    pub is_exists: bool,
+    pub form: SubqueryForm,
     pub result: FieldRef,
     name: String,
     signature: Signature,
+}
+
+/// How the rows of a subquery become a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SubqueryForm {
+    Scalar,
+    Exists,
+    /// The values of its only column.
+    List,
 }
 
 /// Joins each row of its input with the rows that a subquery returns for it.
@@ -72,23 +82,51 @@ pub struct LateralJoin {
 
 /// Whether [`separate`] would change `plan`.
 pub(crate) fn has_nested_form(plan: &LogicalPlan) -> bool {
-    let is_nested = |part: &Expr| matches!(part, Expr::OuterReferenceColumn(..) | Expr::Exists(_));
-    let search = visit_plan_expressions(plan, &mut |_, part| {
-        Ok(if is_nested(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    let search = visit_plan_expressions(plan, &mut |node, part| {
+        let is_nested = matches!(part, Expr::OuterReferenceColumn(..) | Expr::Exists(_))
+            || membership(part).is_some() && !joined_tests(node).contains(&part);
+        Ok(if is_nested { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     });
     matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
-/// Fails if a subquery cannot be separated. `plan` has `parameter_count` parameters.
-pub(crate) fn separate(plan: LogicalPlan, parameter_count: usize) -> Result<NestedPlan> {
-    let mut separator = Separator { subqueries: Vec::new(), parameter_count };
+/// Fails if a subquery cannot be separated. `plan` has `parameter_count` parameters. `has` is the function for `= ANY`.
+pub(crate) fn separate(plan: LogicalPlan, parameter_count: usize, has: Arc<ScalarUDF>) -> Result<NestedPlan> {
+    let mut separator = Separator { subqueries: Vec::new(), parameter_count, has };
     let main = separator.plan(plan)?;
     Ok(NestedPlan { main, subqueries: separator.subqueries, parameter_count: separator.parameter_count })
+}
+
+/// The operand of `IN (SELECT …)` or of `= ANY (SELECT …)`, and whether the test is negated.
+fn membership(value: &Expr) -> Option<(&Expr, bool)> {
+    match value {
+        Expr::InSubquery(test) => Some((&test.expr, test.negated)),
+        Expr::SetComparison(test) if test.op == Operator::Eq && test.quantifier == SetQuantifier::Any => {
+            Some((&test.expr, false))
+        }
+        _ => None,
+    }
+}
+
+/// The conditions of `node` that become semi joins.
+fn joined_tests(node: &LogicalPlan) -> Vec<&Expr> {
+    let LogicalPlan::Filter(filter) = node else { return Vec::new() };
+    let mut tests = split_conjunction(&filter.predicate);
+    tests.retain(|term| matches!(term, Expr::InSubquery(test) if !test.negated && !is_correlated(&test.subquery.subquery)));
+    tests
+}
+
+/// Whether a search in a list compares these types as `=` does.
+fn is_searchable(value: &DataType, item: &DataType) -> bool {
+    value.is_signed_integer() && item.is_signed_integer()
+        || value.is_string() && item.is_string()
+        || value == item && !value.is_floating() && !value.is_nested() && !value.is_null()
 }
 
 struct Separator {
     subqueries: Vec<NestedQuery>,
     parameter_count: usize,
+    has: Arc<ScalarUDF>,
 }
 
 impl Separator {
@@ -105,23 +143,34 @@ impl Separator {
 
         let outer = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
+        let joined = Vec::from_iter(joined_tests(&node).into_iter().cloned());
         let changed = node.map_expressions(on_expr(&mut |value| {
             let name = names.save(&value);
-            let value = transform_expr(value, &mut |part| self.expression(part, &outer))?;
+            let value = transform_expr(value, &mut |part| self.expression(part, &outer, &joined))?;
             Ok(value.update_data(|value| name.restore(value)))
         }));
         Ok(changed?.data)
     }
 
-    fn expression(&mut self, mut value: Expr, outer: &DFSchema) -> Result<Transformed<Expr>> {
+    fn expression(&mut self, mut value: Expr, outer: &DFSchema, joined: &[Expr]) -> Result<Transformed<Expr>> {
         let Some(rows) = subquery(&value).map(|own| LogicalPlan::clone(&own.subquery)) else {
             return Ok(Transformed::no(value));
         };
 
+        if let Some((operand, is_negated)) = membership(&value).filter(|_| !joined.contains(&value))
+            && let [item] = &rows.schema().fields()[..]
+            && is_searchable(&operand.get_type(outer)?, item.data_type())
+        {
+            let result = Field::new("", DataType::new_list(item.data_type().clone(), true), false);
+            let list = self.call(rows, outer, result, SubqueryForm::List)?;
+            let test = self.has.call(vec![list, operand.clone()]);
+            return Ok(Transformed::yes(if is_negated { !test } else { test }));
+        }
+
         let result = match &value {
             Expr::Exists(test) => {
                 let first = LogicalPlanBuilder::from(rows).limit(0, Some(1))?.project([lit(true)])?.build()?;
-                let call = self.call(first, outer, Field::new("", DataType::Boolean, false), true)?;
+                let call = self.call(first, outer, Field::new("", DataType::Boolean, false), SubqueryForm::Exists)?;
                 if test.negated { !call } else { call }
             }
             _ if !is_correlated(&rows) => {
@@ -133,21 +182,21 @@ impl Separator {
             }
             Expr::ScalarSubquery(_) => {
                 let result = Field::clone(rows.schema().field(0)).with_nullable(true);
-                self.call(rows, outer, result, false)?
+                self.call(rows, outer, result, SubqueryForm::Scalar)?
             }
-            _ => return not_impl_err!("a correlated IN, ANY or ALL runs only as a join"),
+            _ => return not_impl_err!("this correlated comparison runs only as a join"),
         };
         Ok(Transformed::yes(result))
     }
 
-    fn call(&mut self, rows: LogicalPlan, outer: &DFSchema, result: Field, is_exists: bool) -> Result<Expr> {
+    fn call(&mut self, rows: LogicalPlan, outer: &DFSchema, result: Field, form: SubqueryForm) -> Result<Expr> {
         let (subquery, arguments) = self.add(rows, outer)?;
         let signature = match arguments.len() {
             0 => Signature::nullary(Volatility::Immutable),
             count => Signature::any(count, Volatility::Immutable),
         };
         let name = format!("daybook_subquery{subquery}");
-        let call = SubqueryCall { subquery, is_exists, result: Arc::new(result), name, signature };
+        let call = SubqueryCall { subquery, form, result: Arc::new(result), name, signature };
         Ok(ScalarUDF::new_from_impl(call).call(arguments))
     }
 

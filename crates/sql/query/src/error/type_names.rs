@@ -1,9 +1,11 @@
-//! Replaces Arrow's names of types in the messages of DataFusion by those of SQL.
+//! Replaces Arrow's notation of types and constants by that of SQL, in the messages and the plans of DataFusion.
 //!
 //! `Cannot cast string 'x' to value of Int32 type` becomes `Cannot cast string 'x' to value of integer type`. What is in quotes
 //! comes from the user, and stays as it is.
 
-pub(super) fn with_sql_types(message: &str) -> String {
+use datafusion::arrow::temporal_conversions::timestamp_us_to_datetime;
+
+pub fn with_sql_types(message: &str) -> String {
     let mut translated = String::with_capacity(message.len());
     let mut rest = message;
     while let Some(first) = rest.chars().next() {
@@ -34,6 +36,7 @@ pub(super) fn with_sql_types(message: &str) -> String {
 /// `arguments` is the text in the parentheses after `word`, if it has any.
 fn sql_name(word: &str, arguments: Option<&str>) -> Option<String> {
     let name = match (word, arguments) {
+        ("List" | "LargeList", Some(elements)) if elements.starts_with('[') => return Some(format!("ARRAY{elements}")),
         ("List" | "LargeList", Some(element)) => {
             let element = with_sql_types(element.trim_start_matches("non-null "));
             // The name and the annotations of the element can follow its type.
@@ -43,12 +46,26 @@ fn sql_name(word: &str, arguments: Option<&str>) -> Option<String> {
         ("Timestamp", Some(_)) => "timestamp",
         ("Time32" | "Time64", Some(_)) => "time",
         ("Interval" | "Duration", Some(_)) => "interval",
+        // A constant is printed as `Int64(1)`. That of a decimal also has its precision and its scale.
+        ("Decimal128" | "Decimal256", Some(parts)) if parts.matches(',').count() == 2 => parts.split(',').next()?,
         ("Decimal128" | "Decimal256", _) => "numeric",
-        // A constant is printed as `Int64(1)`.
-        (_, Some(value)) => return plain_name(word).map(|_| value.to_owned()),
+        ("TimestampMicrosecond", Some(parts)) => return Some(timestamp(parts).unwrap_or_else(|| "NULL".to_owned())),
+        (_, Some(value)) => return plain_name(word).map(|_| with_sql_quotes(value)),
         (_, None) => plain_name(word)?,
     };
     Some(name.to_owned())
+}
+
+/// `parts` has the microseconds, and then the time zone or `None`.
+fn timestamp(parts: &str) -> Option<String> {
+    let (micros, zone) = parts.split_once(", ")?;
+    let time = timestamp_us_to_datetime(micros.parse().ok()?)?;
+    Some(format!("'{time}{}'", if zone == "None" { "" } else { "+00" }))
+}
+
+fn with_sql_quotes(value: &str) -> String {
+    let text = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+    text.map_or_else(|| value.to_owned(), |text| format!("'{}'", text.replace('\'', "''")))
 }
 
 fn plain_name(word: &str) -> Option<&'static str> {

@@ -21,6 +21,12 @@ use crate::typing::COMPARED_VARCHAR;
 
 /// Rewrites `x::type` or `type '…'`. Fails for a malformed array literal or an unsupported type.
 pub(super) fn checked(expr: &mut Expr) -> Result<(), SqlError> {
+    // `int ARRAY` is the standard's way to write `int[]`.
+    if let Expr::Cast { data_type: DataType::Array(array), .. } = expr
+        && let ArrayElemTypeDef::Qualified(item, _) = array
+    {
+        *array = ArrayElemTypeDef::SquareBracket(item.clone(), None);
+    }
     if let Expr::Cast { expr: inner, data_type: DataType::Array(_), .. } = expr
         && let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = &**inner
     {

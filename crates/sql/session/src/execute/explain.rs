@@ -8,7 +8,7 @@ use datafusion::physical_plan::display::DisplayableExecutionPlan;
 use datafusion::physical_plan::execute_stream;
 use datafusion::scalar::ScalarValue;
 use daybook_dataflow::{Growth, ProcessorUse};
-use daybook_query::{SqlError, misplaced_lock, to_sql_error, without_marks};
+use daybook_query::{SqlError, misplaced_lock, to_sql_error, with_sql_types, without_marks};
 use daybook_statement::query::types_of;
 use daybook_statement::{Kind, QueryStatement};
 use daybook_text::sqlstate;
@@ -206,7 +206,9 @@ fn operator_line(operator: &daybook_dataflow::OperatorStatus) -> String {
 }
 
 fn lines(text: impl Iterator<Item = String>) -> Answer {
-    let (schema, rows) =
-        output::one(output::texts(&[("QUERY PLAN", text.map(|line| Some(without_marks(&line))).collect())]));
+    let (schema, rows) = output::one(output::texts(&[(
+        "QUERY PLAN",
+        text.map(|line| Some(with_sql_types(&without_marks(&line)))).collect(),
+    )]));
     Answer::Rows { schema, rows, tag: RowsTag::Explain }
 }

@@ -473,9 +473,10 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         if let Ok(number) = text.parse::<i32>() {
             return Ok(Some(number));
         }
-        let mut parts = text.rsplit('.').map(|part| part.trim_matches('"'));
-        let name = parts.next().unwrap_or_default();
-        let schema = parts.next();
+        // As in PostgreSQL, a name such as `page-views` needs no quotes here.
+        let parts = daybook_text::parse_name(text).ok();
+        let name = parts.as_ref().map_or(text, |parts| &parts.name);
+        let schema = parts.as_ref().and_then(|parts| parts.schema.as_deref());
         let is_in = |own: &str| schema.map_or_else(|| path.is_visible(own, name), |schema| schema == own);
         let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
         match found.map(|relation| oids.get(relation)).or_else(|| sequences::oid_of(&names.now(), text)) {

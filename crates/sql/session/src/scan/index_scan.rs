@@ -2,8 +2,7 @@
 //!
 //! With an index on `(customer, time)`, the query `WHERE customer = 'ann' ORDER BY time DESC LIMIT 10` needs only ten
 //! entries. A [`RangeScan`] has equal values for the first *parts* (columns or expressions) of an index, and limits or
-//! an order for the next part. The primary key is tried first if the query gives all its columns. Otherwise the key or
-//! index with the most equal parts is.
+//! an order for the next part. If several keys and indexes fit, the one with the fewest entries in its range is read.
 //!
 //! The scan returns at least the rows that the query needs, and the plan filters and sorts them as before. An index
 //! therefore never changes an answer.
@@ -18,21 +17,21 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArra
 use datafusion::arrow::compute::{cast, concat, filter, is_not_null, take};
 use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::catalog::Session;
-use datafusion::common::ScalarValue;
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::utils::{split_binary, split_conjunction};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, SortExpr, TableScan};
 use daybook_types::Lsn;
 use daybook_view::{
-    FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, SnapshotError, ViewHandle, comparable_form,
+    FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, RangeRows, SnapshotError, ViewHandle, comparable_form,
 };
 
 use crate::context::read_at::ReadAt;
 use crate::scan::computed::Computed;
 use crate::scan::relations::{TopicScan, ViewScan};
 
-/// If an index has too many rows or is not built yet, a scan tries the next best one.
-const ATTEMPTS_MAX: usize = 3;
+/// The most keys and indexes whose entries are counted for one read.
+const RIVALS_MAX: usize = 4;
 /// The most terms of an `OR` that get a range each.
 const ALTERNATIVES_MAX: usize = 64;
 
@@ -81,14 +80,25 @@ pub(crate) fn read_range(
     lsn: Lsn,
     filters: &[Expr],
 ) -> Result<Option<RecordBatch>, SnapshotError> {
-    for scan in RangeScan::all(view, filters, &[], state).iter().take(ATTEMPTS_MAX) {
-        let Some(range) = scan.with_values(&[], None, LOOKUP_ROWS_MAX) else { continue };
-        if let Some(rows) = view.range(lsn, range, LOOKUP_ROWS_MAX)? {
-            at.note_index(view, Some(&scan.key));
-            return Ok(Some(rows));
-        }
-    }
-    Ok(None)
+    let scans = RangeScan::rivals(view, RangeScan::all(view, filters, &[], state), None);
+    let choices = scans.iter().filter_map(|scan| Some(vec![scan.with_values(&[], None, LOOKUP_ROWS_MAX)?]));
+    Ok(read_narrowest((view, at), lsn, choices.collect(), None, LOOKUP_ROWS_MAX)?.map(|found| found.rows))
+}
+
+/// Reads the choice of ranges that has the fewest rows. `None` if each has more than `rows_max`, or is not ready.
+pub(crate) fn read_narrowest(
+    (view, at): (&ViewHandle, &ReadAt),
+    lsn: Lsn,
+    choices: Vec<Vec<KeyRange<'_>>>,
+    columns: Option<&[usize]>,
+    rows_max: usize,
+) -> Result<Option<RangeRows>, SnapshotError> {
+    let chosen = if choices.len() > 1 { view.narrowest(lsn, &choices, rows_max)? } else { Some(0) };
+    let Some(ranges) = chosen.and_then(|chosen| choices.get(chosen)) else { return Ok(None) };
+
+    let found = view.ranges(lsn, ranges, columns, rows_max)?;
+    ranges.iter().filter(|_| found.is_some()).for_each(|range| at.note_index(view, Some(range.key)));
+    Ok(found)
 }
 
 impl RangeScan {
@@ -111,16 +121,38 @@ impl RangeScan {
         all
     }
 
+    /// Those of `all` that can have fewer rows than the earlier ones, and than `chosen`.
+    pub fn rivals(view: &ViewHandle, all: Vec<Self>, chosen: Option<&Self>) -> Vec<Self> {
+        let mut rivals = Vec::<Self>::new();
+        for scan in all.into_iter().filter(|scan| !scan.equal.is_empty() || scan.has_limits()) {
+            // An index that is still being built must not displace another.
+            let is_ready = |other: &Self| is_key(view, &other.key) || view.is_built(&other.key);
+            let is_needless = rivals.iter().chain(chosen).any(|other| other.is_within(&scan) && is_ready(other));
+            if !is_needless && rivals.len() < RIVALS_MAX {
+                rivals.push(scan);
+            }
+        }
+        rivals
+    }
+
     /// One range for each term of an `OR` among `filters`, if all its terms have one.
     pub fn of_alternatives(view: &ViewHandle, filters: &[Expr], state: &dyn Session) -> Option<Vec<Self>> {
+        let is_list = |filter: &Expr| matches!(tests_of(filter, &view.schema(), state)[..], [(_, Test::Equal(_))]);
         filters.iter().find_map(|filter| {
             let alternatives = split_binary(filter, Operator::Or);
+            // A list of values for one part is a single range.
+            if !(2..=ALTERNATIVES_MAX).contains(&alternatives.len()) || is_list(filter) {
+                return None;
+            }
+
+            let others = Vec::from_iter(filters.iter().filter(|other| *other != filter).cloned());
+            let common = Self::all(view, &others, &[], state);
             let best = |alternative: &&Expr| {
-                let others = filters.iter().filter(|other| *other != filter);
-                let terms = Vec::from_iter(split_conjunction(alternative).into_iter().chain(others).cloned());
-                Self::all(view, &terms, &[], state).into_iter().next()
+                let terms = Vec::from_iter(split_conjunction(alternative).into_iter().chain(&others).cloned());
+                let is_its_own = |scan: &Self| !common.iter().any(|other| other.is_within(scan));
+                Self::all(view, &terms, &[], state).into_iter().find(is_its_own)
             };
-            (2..=ALTERNATIVES_MAX).contains(&alternatives.len()).then(|| alternatives.iter().map(best).collect())?
+            alternatives.iter().map(best).collect()
         })
     }
 
@@ -224,6 +256,16 @@ impl RangeScan {
         Self { key, equal, from, to, pattern, order }
     }
 
+    fn has_limits(&self) -> bool {
+        !self.from.is_empty() || !self.to.is_empty() || self.pattern.is_some()
+    }
+
+    /// Whether it tests all that `other` does.
+    fn is_within(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|scan| &scan.key.parts[..scan.equal.len() + usize::from(scan.has_limits())]);
+        others.iter().all(|part| own.iter().any(|own| own.compared == part.compared))
+    }
+
     fn rank(&self) -> (usize, usize) {
         let is_prefix = self.pattern.is_some();
         let limits = [!self.from.is_empty() || is_prefix, !self.to.is_empty() || is_prefix, !self.order.is_empty()];
@@ -292,6 +334,13 @@ pub(crate) fn combinations(mut values: Vec<ArrayRef>, count_max: usize) -> Optio
 
 fn is_key(view: &ViewHandle, key: &IndexKey) -> bool {
     view.key().is_some_and(|columns| key.has_columns(&columns))
+}
+
+/// Whether `condition` is never true for a row in which all `columns` are NULL.
+pub(crate) fn needs_a_value(condition: &Expr, columns: &DFSchema, state: &dyn Session) -> bool {
+    let is_own = |value: &Expr| value.try_as_col().is_some();
+    condition.column_refs().into_iter().all(|column| columns.has_column(column))
+        && tests_of(condition, columns.as_arrow(), state).iter().any(|(value, _)| is_own(value))
 }
 
 /// The values that `condition` compares with constants, each with what it requires.

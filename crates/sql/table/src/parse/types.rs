@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, IntervalUnit, Metadata, TimeUnit};
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
+    ArrayElemTypeDef::{Qualified, SquareBracket},
+    CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
 use daybook_text::{SqlError, Token, TokenCursor, sqlstate};
 use daybook_value::{CapturedType, Collation, Comparison, EnumName, EnumType, Locale};
@@ -157,7 +158,7 @@ pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
         SqlType::Time(decimal_places, _) | SqlType::Timestamp(decimal_places, _) => {
             u32::try_from((*decimal_places)?).ok()
         }
-        SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => modifier(element),
+        SqlType::Array(SquareBracket(element, _) | Qualified(element, _)) => modifier(element),
         _ => None,
     }
 }
@@ -197,9 +198,12 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::JSONB => marked("jsonb"),
         SqlType::JSON => marked("json"),
         SqlType::Bytea => plain(DataType::Binary),
-        SqlType::Array(ArrayElemTypeDef::SquareBracket(element, _))
-            if !matches!(**element, SqlType::Char(_) | SqlType::Character(_)) =>
-        {
+        SqlType::Array(SquareBracket(element, _) | Qualified(element, _)) => {
+            if matches!(**element, SqlType::Char(_) | SqlType::Character(_)) {
+                return Err(
+                    SqlError::unsupported(format!("a column can't have the type {sql}")).with_hint("Use text[].")
+                );
+            }
             let (data_type, pg_type) = column_type(element)?;
             let metadata = pg_type.map(|pg_type| (PG_TYPE_KEY.to_owned(), pg_type.to_owned()));
             let field = Field::new("item", data_type, true).with_metadata(Metadata::from_iter(metadata));

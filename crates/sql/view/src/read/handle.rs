@@ -209,8 +209,12 @@ impl ViewHandle {
     /// Whether an index with these parts is built.
     pub fn has_index(&self, parts: &[IndexPart]) -> bool {
         let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
-        let keys = key.with_collated(&self.shared.schema);
-        self.shared.states.recent().is_some_and(|published| keys.iter().all(|key| published.indexes.has(key)))
+        key.with_collated(&self.shared.schema).iter().all(|key| self.is_built(key))
+    }
+
+    /// Whether one of the indexes among [`Self::index_keys`] has all its entries.
+    pub fn is_built(&self, key: &IndexKey) -> bool {
+        self.shared.states.recent().is_some_and(|published| published.indexes.has(key))
     }
 
     /// The estimated size of the index with these parts. `None` until it is built. Blocks.

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::Field;
 use datafusion::arrow::row::{RowConverter, SortField};
+use daybook_dataflow::KeyReader;
 use daybook_kv::TablesError;
 use daybook_table::primary_key_values;
 use daybook_types::Lsn;
@@ -36,6 +37,9 @@ use crate::types::error::SnapshotError;
 
 /// A range is compared with all rows that have changed since the last checkpoint. Beyond this number, it asks for one.
 const UNSTORED_ROWS_MAX: usize = 2048;
+
+/// [`ViewHandle::narrowest`] reads this many entries of one choice before it turns to the next.
+const ENTRIES_PER_TURN: usize = 16;
 
 /// The values of a key or an index whose rows a lookup reads. Each array has the type of its part of the key, and no
 /// NULL.
@@ -70,6 +74,13 @@ pub struct RangeRows {
 type Entry = Result<(Bytes, Rows), TablesError>;
 type Keys = Range<Vec<u8>>;
 type Entries<'a> = Box<dyn Iterator<Item = Entry> + 'a>;
+
+/// The entries of a range. Only those of a range of the relation's key have their rows already.
+enum Listed<'a> {
+    OfIndex(Box<dyn Iterator<Item = Result<(Bytes, Bytes), TablesError>> + 'a>),
+    OfKey(Entries<'a>),
+    WholeKeys(Vec<Keys>),
+}
 
 /// Gives the values of a [`KeyRange`] the bytes that they have in the stored keys.
 struct KeyEncoder<'a> {
@@ -109,6 +120,19 @@ impl ViewHandle {
         rows.map(|rows| self.needed.check(&view, at, None).map(|()| rows)).transpose()
     }
 
+    /// The index of the choice whose ranges have about the fewest entries. `None` if all have more than `count_max`.
+    ///
+    /// The choices are read in turns, so the time depends only on the narrowest, and no statistics are needed.
+    pub fn narrowest(
+        &self,
+        at: Lsn,
+        choices: &[Vec<KeyRange<'_>>],
+        count_max: usize,
+    ) -> Result<Option<usize>, SnapshotError> {
+        let view = self.shared.version_at(at)?;
+        Ok(Snapshot::at(&view, at)?.narrowest(choices, count_max))
+    }
+
     /// Like [`Self::range`] at the latest LSN, which must not be before `earliest`, and for any number of rows.
     pub fn latest_range(&self, earliest: Lsn, range: KeyRange<'_>) -> Result<Option<RecordBatch>, SnapshotError> {
         let snapshot = Snapshot::latest(&self.shared, earliest)?;
@@ -128,7 +152,12 @@ impl Snapshot<'_> {
         let seen = (ranges.len() > 1).then(HashSet::new);
         let mut found = Found { rows: Vec::new(), rows_max, bytes: 0, later, seen, last: None };
         for range in ranges {
-            let Some(entries) = self.entries(range, rows_max) else { return Ok(None) };
+            let entries = self.listed(range).and_then(|listed| match listed {
+                Listed::OfIndex(entries) => with_rows(&self.state, entries, range.first.is_none().then_some(rows_max)),
+                Listed::OfKey(entries) => Some(entries),
+                Listed::WholeKeys(keys) => Some(of_whole_keys(&self.state, keys)),
+            });
+            let Some(entries) = entries else { return Ok(None) };
             if !found.read(entries, range.first).map_err(|error| self.unreadable(error))? {
                 return Ok(None);
             }
@@ -148,8 +177,28 @@ impl Snapshot<'_> {
         Ok(Some(RangeRows { rows: rows.map_err(|error| self.unreadable(error))?, last: found.last }))
     }
 
+    fn narrowest(&self, choices: &[Vec<KeyRange<'_>>], count_max: usize) -> Option<usize> {
+        let mut unopened = choices.iter().enumerate().filter_map(|(at, ranges)| {
+            Some((at, ranges.iter().map(|range| self.listed(range)).collect::<Option<Vec<_>>>()?))
+        });
+
+        let mut open = Vec::new();
+        for _ in 0..count_max.div_ceil(ENTRIES_PER_TURN) {
+            for turn in 0.. {
+                if turn == open.len() {
+                    open.extend(unopened.next());
+                }
+                let Some((at, ranges)) = open.get_mut(turn) else { break };
+                if !skip_entries(ranges, ENTRIES_PER_TURN) {
+                    return Some(*at);
+                }
+            }
+        }
+        None
+    }
+
     /// `None` if the index is not complete, or cannot have the values of `range`.
-    fn entries<'s>(&'s self, range: &KeyRange<'s>, rows_max: usize) -> Option<Entries<'s>> {
+    fn listed<'s>(&'s self, range: &KeyRange<'s>) -> Option<Listed<'s>> {
         let published = &*self.state;
         let StoredRelation { key, schema, is_table, .. } = &**self.relation;
         let is_key = key.as_deref().is_some_and(|key| range.key.has_columns(key));
@@ -167,13 +216,11 @@ impl Snapshot<'_> {
         let is_descending = range.first.is_some_and(|first| first.is_descending);
         // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
         if let Some(index) = published.indexes.prefix_of(range.key).filter(|_| !is_key) {
-            let entries = parts.flat_map(move |part| of_index(published, index, part, is_descending));
-            with_rows(published, entries, range.first.is_none().then_some(rows_max))
+            Some(Listed::OfIndex(Box::new(parts.flat_map(move |part| of_index(published, index, part, is_descending)))))
         } else if is_lookup {
-            let rows = |part: Keys| published.result.get(&part.start).map(|rows| (Bytes::new(), rows.into_owned()));
-            Some(Box::new(parts.map(rows)))
+            Some(Listed::WholeKeys(parts.collect()))
         } else {
-            Some(of_key(published, parts.collect(), is_descending))
+            Some(Listed::OfKey(of_key(published, parts.collect(), is_descending)))
         }
     }
 }
@@ -270,6 +317,29 @@ impl Found {
         }
         true
     }
+}
+
+/// Skips `count` entries, and removes the ranges that have ended. Returns false if there were fewer.
+fn skip_entries(ranges: &mut Vec<Listed<'_>>, mut count: usize) -> bool {
+    while count > 0 {
+        let has_entry = match ranges.last_mut() {
+            Some(Listed::OfIndex(entries)) => entries.next().is_some(),
+            Some(Listed::OfKey(entries)) => entries.next().is_some(),
+            Some(Listed::WholeKeys(keys)) => keys.pop().is_some(),
+            None => return false,
+        };
+        count -= usize::from(has_entry);
+        ranges.pop_if(|_| !has_entry);
+    }
+    true
+}
+
+/// `keys` are ascending.
+fn of_whole_keys(published: &State, keys: Vec<Keys>) -> Entries<'_> {
+    let mut reader = KeyReader::default();
+    Box::new(keys.into_iter().map(move |key| {
+        published.result.get_next(&key.start, &mut reader).map(|rows| (Bytes::new(), rows.into_owned()))
+    }))
 }
 
 /// The changed entries are not in order, so those of all `parts` are found and sorted at once.

@@ -20,6 +20,7 @@ use super::compile::{Compiler, ROWS_OF_LIST, ROWS_OF_RELATION_MIN, Wanted};
 use super::expression::{Expression, batch, evaluate_all};
 use super::row_order::{groups, pairs, taken};
 use super::{Node, Operator, Outcome, Refusal, Run};
+use crate::scan::index_scan::needs_a_value;
 use crate::scan::join_sides::Sides;
 
 /// This many pairs take about as long as reading one row.
@@ -71,7 +72,13 @@ struct SideRows {
 
 impl Compiler<'_> {
     pub(super) fn join(&mut self, join: &Join, wanted: &Wanted) -> Outcome<Node> {
-        let (_, preserved) = kind_of(join)?;
+        let (kind, preserved) = kind_of(join)?;
+        // The optimizer does not see that a list of parameters drops the rows without a partner.
+        let (_, other) = preserved.order(&join.left, &join.right);
+        if kind == Kind::Outer && wanted.terms.iter().any(|term| needs_a_value(term, other.schema(), self.state)) {
+            return self.join(&Join { join_type: JoinType::Inner, ..join.clone() }, wanted);
+        }
+
         let (first, second) = preserved.order(Sides::OuterIsLeft, Sides::OuterIsRight);
 
         let mut best = self.join_from(join, first, wanted);

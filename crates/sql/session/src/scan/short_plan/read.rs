@@ -5,6 +5,9 @@
 //! becomes two ranges. The values can also be constants, or come from a join or an outer query. If no key or index fits,
 //! a small relation is read completely, and a large one has no short plan.
 //!
+//! If several indexes fit, each execution reads the one with the fewest entries. An index that gives the order competes
+//! with the length of the prefix that the sort asks for, so a filter that drops most of its rows makes it lose.
+//!
 //! A session that writes finds keys through `TableLookup`, which includes its uncommitted rows, and does not wait.
 
 use std::sync::Arc;
@@ -17,35 +20,45 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, LogicalPlan, TableScan};
 use daybook_table::Relation;
 use daybook_table::write::WritableTable;
-use daybook_view::{SnapshotError, TableHandle, ViewHandle};
+use daybook_view::{KeyRange, SnapshotError, TableHandle, ViewHandle};
 use futures::FutureExt;
 
 use super::compile::{Compiler, Order, ROWS_OF_LIST, ROWS_OF_PAGE, ROWS_OF_RANGE, ROWS_OF_RELATION_MIN, Wanted};
 use super::expression::{Expression, batch, evaluate_all};
 use super::given_rows::{scanned_columns, with_columns};
-use super::{Node, Operator, Outcome, Refusal, Run};
+use super::{Node, Operator, Outcome, Reading, Refusal, Run};
 use crate::scan::computed::{Computed, parameter_index};
-use crate::scan::index_scan::{RangeScan, stored_rows};
+use crate::scan::index_scan::{RangeScan, read_narrowest, stored_rows};
 use crate::scan::relations::TopicScan;
 use crate::scan::table_lookup::TableLookup;
 use crate::scan::table_scan::report_omitted;
 
-/// The most rows of a range without a limit. For more, a physical plan is as fast.
-const UNORDERED_ROWS_MAX: usize = 4096;
+/// A whole range is read instead of a prefix if it has at most this many times as many rows, because a prefix can grow.
+const ROWS_PER_PREFIX_ROW: usize = 2;
 
 #[derive(Debug)]
 struct Read {
     input: StoredInput,
     /// Each column of the key, with the value that it must equal.
     key: Option<Vec<(FieldRef, Computed)>>,
-    /// If a join gives the values of `key`, these read the rows when they are several.
-    ranges: Vec<RangeScan>,
-    /// If the only range can end early: the index in `Run::prefixes`, and the sort keys in whose order it reads.
-    order: Option<(usize, Vec<Expression>)>,
+    /// The ranges of each choice together have all needed rows. If a join gives the values of `key`, a choice reads the
+    /// rows when they are several.
+    choices: Vec<Vec<RangeScan>>,
+    ordered: Option<OrderedRange>,
     /// Whether the filter above relies on `key`, so that no other rows may be returned.
     is_exact: bool,
     columns: Vec<usize>,
     schema: SchemaRef,
+}
+
+/// A further choice, whose read can end early.
+#[derive(Debug)]
+struct OrderedRange {
+    range: RangeScan,
+    /// The index in `Run::prefixes`.
+    prefix: usize,
+    /// The sort keys in whose order it reads.
+    keys: Vec<Expression>,
 }
 
 /// Returns one row with the number of rows.
@@ -94,22 +107,22 @@ impl Compiler<'_> {
 
         let is_exact = one_key.is_some();
         let order = wanted.order.filter(|_| key.is_none());
-        let ranges = if is_exact { Vec::new() } else { self.ranges(view, &filters, order.as_ref()) };
-        let order = match (order, &ranges[..]) {
-            (Some(Order { keys, prefix }), [only]) if keys.is_empty() || only.ordered_parts() > 0 => {
-                let keys = keys[..only.ordered_parts()].iter().map(|key| &key.expr);
-                Some((prefix, self.expressions(keys, &scan.projected_schema)?))
-            }
-            _ => None,
-        };
+        let (choices, ordered) = if is_exact { Default::default() } else { self.choices(view, &filters, order.as_ref()) };
 
-        let cost = match &ranges[..] {
+        let costs = choices.iter().map(|ranges| ranges.iter().map(|range| cost_of(range, false)).sum());
+        let cost = match costs.chain(ordered.iter().map(|range| cost_of(range, true))).min() {
             _ if key.is_some() => 1,
-            [] if !view.has_few_rows() => return Err(Refusal::LargeRelation),
-            [] => view.row_count().max(ROWS_OF_RELATION_MIN),
-            ranges => ranges.iter().map(|range| cost_of(range, order.is_some())).sum(),
+            None if !view.has_few_rows() => return Err(Refusal::LargeRelation),
+            None => view.row_count().max(ROWS_OF_RELATION_MIN),
+            Some(cost) => cost,
         };
-        self.uses_keys |= key.is_some() || ranges.iter().any(RangeScan::is_selective);
+        self.uses_keys |= key.is_some() || choices.iter().flatten().chain(&ordered).any(RangeScan::is_selective);
+
+        let ordered = ordered.zip(order).map(|(range, Order { keys, prefix })| {
+            let keys = keys[..range.ordered_parts()].iter().map(|key| &key.expr);
+            self.expressions(keys, &scan.projected_schema).map(|keys| OrderedRange { range, prefix, keys })
+        });
+        let ordered = ordered.transpose()?;
 
         let column =
             |(field, value): (&FieldRef, &Expr)| Some((Arc::clone(field), Computed::constant(value, self.state)?));
@@ -117,8 +130,8 @@ impl Compiler<'_> {
         let read = Read {
             key: key.transpose()?,
             input,
-            ranges,
-            order,
+            choices,
+            ordered,
             is_exact,
             columns: scanned_columns(scan),
             schema: Arc::clone(scan.projected_schema.inner()),
@@ -135,16 +148,22 @@ impl Compiler<'_> {
         Some(Node::new(Count { input: StoredInput::of(scan)?, schema: Arc::clone(schema) }, 1))
     }
 
-    /// The cheapest ranges that together have the rows which pass `filters`. There are none if no key or index helps.
-    fn ranges(&self, view: &ViewHandle, filters: &[Expr], order: Option<&Order>) -> Vec<RangeScan> {
+    /// The ways to read at least the rows that pass `filters`, and one that gives them in `order`.
+    fn choices(
+        &self,
+        view: &ViewHandle,
+        filters: &[Expr],
+        order: Option<&Order>,
+    ) -> (Vec<Vec<RangeScan>>, Option<RangeScan>) {
         let keys = order.map_or(&[][..], |order| &order.keys);
-        let best = RangeScan::all(view, filters, keys, self.state).into_iter().next();
-        let cost = best.as_ref().map_or(u64::MAX, |best| cost_of(best, order.is_some()));
-        let is_cheaper = |ranges: &Vec<RangeScan>| ranges.iter().map(|range| cost_of(range, false)).sum::<u64>() < cost;
+        let all = RangeScan::all(view, filters, keys, self.state);
+        let ordered = order.and_then(|_| match keys {
+            [] => all.first().cloned().or_else(|| RangeScan::of_whole_key(view)),
+            _ => all.iter().find(|range| range.ordered_parts() > 0).cloned(),
+        });
 
-        let union = (cost > ROWS_OF_LIST).then(|| RangeScan::of_alternatives(view, filters, self.state)).flatten();
-        let any_rows = || order.filter(|order| order.keys.is_empty()).and_then(|_| RangeScan::of_whole_key(view));
-        union.filter(is_cheaper).unwrap_or_else(|| Vec::from_iter(best.or_else(any_rows)))
+        let rivals = RangeScan::rivals(view, all, ordered.as_ref()).into_iter().map(|range| vec![range]);
+        (rivals.chain(RangeScan::of_alternatives(view, filters, self.state)).collect(), ordered)
     }
 
     fn is_from_join(&self, value: &Expr) -> bool {
@@ -171,10 +190,10 @@ impl Read {
         let at = run.reading.at;
         let table = self.input.table.as_ref().filter(|_| at.is_writing() && !at.rules().is_as_of)?;
         let writable = table.writable.as_ref()?;
-        let values: Vec<ArrayRef> = match (key, &self.ranges[..]) {
+        let values: Vec<ArrayRef> = match (key, self.choices.first().map_or(&[][..], Vec::as_slice)) {
             (Some(key), _) if key.iter().any(ScalarValue::is_null) => return None,
             (Some(key), _) => key.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?,
-            (None, [only]) => only.whole_keys(&self.input.view, &run.values, run.rows_left.min(UNORDERED_ROWS_MAX))?,
+            (None, [only]) => only.whole_keys(&self.input.view, &run.values, run.rows_left)?,
             (None, _) => return None,
         };
 
@@ -184,7 +203,7 @@ impl Read {
         let lookup = TableLookup::new(Arc::clone(writable), Some(table.stored.clone()), run.reading.shared, at);
         // The lookup waits only if the table is far behind.
         let rows = lookup.rows(&values).now_or_never()??;
-        self.input.note(None, run);
+        at.note_index(&self.input.view, None);
         Some(rows)
     }
 
@@ -200,7 +219,7 @@ impl Read {
             if key.iter().any(ScalarValue::is_null) {
                 found.clear();
             }
-            self.input.note(None, run);
+            run.reading.at.note_index(view, None);
             return self.joined(found.iter().map(|rows| with_columns(rows, &self.columns, &self.schema)));
         }
         if self.is_exact {
@@ -217,24 +236,42 @@ impl Read {
 
     /// `None` if there are no ranges, if their index is not ready, or if they have too many rows.
     fn rows_of_ranges(&self, run: &mut Run<'_>) -> Outcome<Option<RecordBatch>> {
+        let Reading { at, lsn, .. } = run.reading;
         let view = &self.input.view;
-        let count = self.order.as_ref().map(|(prefix, _)| run.prefixes[*prefix].count);
-        let count = count.filter(|count| *count <= run.rows_left);
-        let rows_max = if count.is_some() { run.rows_left } else { run.rows_left.min(UNORDERED_ROWS_MAX) };
+        let unreadable = |error| self.input.refusal(error);
+        let read = |choices| read_narrowest((view, at), lsn, choices, Some(&self.columns), run.rows_left);
 
-        let ranges = self.ranges.iter().map(|range| range.with_values(&run.values, count, rows_max));
-        let Some(ranges) = ranges.collect::<Option<Vec<_>>>().filter(|ranges| !ranges.is_empty()) else {
-            return Ok(None);
-        };
-        let found = view.ranges(run.reading.lsn, &ranges, Some(&self.columns), rows_max);
-        let Some(found) = found.map_err(|error| self.input.refusal(error))? else { return Ok(None) };
+        let of_choice = |ranges| Self::with_values(ranges, run);
+        let mut choices = Vec::from_iter(self.choices.iter().map(Vec::as_slice).filter_map(of_choice));
+        let ordered = self.ordered.as_ref().and_then(|OrderedRange { range, prefix, .. }| {
+            let count = Some(run.prefixes[*prefix].count).filter(|count| *count <= run.rows_left);
+            range.with_values(&run.values, count, run.rows_left)
+        });
+
+        let mut found = None;
+        match ordered.map(|range| (range.first, range)) {
+            Some((Some(first), range)) => {
+                let rows_max = (first.count * ROWS_PER_PREFIX_ROW).min(run.rows_left);
+                let narrower = if choices.is_empty() { Ok(None) } else { view.narrowest(lsn, &choices, rows_max) };
+                let ranges = narrower.map_err(unreadable)?.map_or_else(|| vec![range], |at| choices.swap_remove(at));
+                found = read(vec![ranges]).map_err(unreadable)?;
+            }
+            whole => choices.extend(whole.map(|(_, range)| vec![range])),
+        }
+        if found.is_none() {
+            found = read(choices).map_err(unreadable)?;
+        }
+        let Some(found) = found else { return Ok(None) };
 
         let rows = self.with_schema(&found.rows)?;
-        if let Some(((prefix, keys), last)) = self.order.as_ref().zip(found.last) {
-            run.prefixes[*prefix].last = Some(evaluate_all(keys, &rows.slice(last, 1), run)?);
+        if let Some((ordered, last)) = self.ordered.as_ref().zip(found.last) {
+            run.prefixes[ordered.prefix].last = Some(evaluate_all(&ordered.keys, &rows.slice(last, 1), run)?);
         }
-        self.ranges.iter().for_each(|range| self.input.note(Some(range), run));
         Ok(Some(rows))
+    }
+
+    fn with_values<'r>(ranges: &'r [RangeScan], run: &Run<'_>) -> Option<Vec<KeyRange<'r>>> {
+        ranges.iter().map(|range| range.with_values(&run.values, None, run.rows_left)).collect()
     }
 
     fn with_schema(&self, rows: &RecordBatch) -> Outcome<RecordBatch> {
@@ -305,10 +342,6 @@ impl StoredInput {
             (Some(table), SnapshotError::NotYet { .. }) => Refusal::Behind(Box::new(table.stored.clone())),
             (_, error) => error.into(),
         }
-    }
-
-    fn note(&self, range: Option<&RangeScan>, run: &Run<'_>) {
-        run.reading.at.note_index(&self.view, range.map(|range| &*range.key));
     }
 }
 

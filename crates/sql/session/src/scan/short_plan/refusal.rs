@@ -18,7 +18,7 @@ pub(crate) enum Refusal {
     LargeRelation,
     #[error("the query reads an input that has no stored rows")]
     NoStoredRows,
-    #[error("the query needs too many rows, or an index that is not ready")]
+    #[error("the keys and the indexes that are ready leave too many rows")]
     TooManyRows,
     #[error("the transaction has written to a table that the query does not read by its key")]
     OwnWrites,

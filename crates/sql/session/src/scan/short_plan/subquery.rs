@@ -1,6 +1,6 @@
 //! The subqueries of a short plan.
 //!
-//! A scalar subquery without outer references runs once before its query, which gets its value like a parameter. So
+//! A subquery without outer references runs once before its query, which gets its value like a parameter. So
 //! `id = (SELECT max(id) FROM t)` is a lookup by key. Any other subquery, and a `LATERAL` relation, runs for each outer
 //! row that has passed the filters, and gets the outer values as its parameters. `QueryContext::nested` prepares that.
 
@@ -10,9 +10,10 @@ use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array,
 use datafusion::arrow::compute::concat;
 use datafusion::arrow::datatypes::{DataType, Field, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::utils::SingleRowListArrayBuilder;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, LogicalPlan, UserDefinedLogicalNodeCore};
-use daybook_query::{LateralJoin, SubqueryCall, on_expr, transform_plan};
+use daybook_query::{LateralJoin, SubqueryCall, SubqueryForm, on_expr, transform_plan};
 
 use super::compile::{Compiler, Wanted, has_expression};
 use super::expression::{Expression, batch, evaluate_all};
@@ -25,8 +26,8 @@ const ROWS_PER_CALL: usize = 4;
 /// The statement's query, or a subquery.
 #[derive(Debug)]
 pub(super) struct Query {
-    /// The scalar subqueries without outer references, each with the index of its value. It can use the earlier ones.
-    scalars: Vec<(usize, Node)>,
+    /// The subqueries without outer references, each with the index of its value. It can use the earlier ones.
+    scalars: Vec<(usize, Arc<Query>, SubqueryForm)>,
     root: Node,
 }
 
@@ -39,11 +40,11 @@ struct Call {
     argument_types: Vec<DataType>,
 }
 
-/// A scalar subquery, or `EXISTS`.
+/// A subquery in an expression.
 #[derive(Debug)]
 pub(super) struct ScalarCall {
     call: Call,
-    is_exists: bool,
+    form: SubqueryForm,
     result: DataType,
 }
 
@@ -57,26 +58,26 @@ struct Lateral {
 
 impl Compiler<'_> {
     pub(super) fn query(&mut self, plan: &LogicalPlan) -> Outcome<Query> {
-        if !has_expression(plan, |part| matches!(part, Expr::ScalarSubquery(_))) {
+        if !has_expression(plan, |part| independent(part).is_some()) {
             return Ok(Query { scalars: Vec::new(), root: self.node(plan, Wanted::default())? });
         }
 
-        let mut plans = Vec::new();
+        let mut parts = Vec::new();
         let mut replace = |part: Expr| {
-            let Expr::ScalarSubquery(own) = &part else { return Ok(Transformed::no(part)) };
-            let Some(field) = own.subquery.schema().fields().first().filter(|_| own.outer_ref_columns.is_empty())
-            else {
-                return Ok(Transformed::no(part));
-            };
-            let (at, parameter) = self.new_value(Some(Arc::new(Field::clone(field).with_nullable(true))));
-            plans.push((at, Arc::clone(&own.subquery)));
+            let Some(field) = independent(&part) else { return Ok(Transformed::no(part)) };
+            let (at, parameter) = self.new_value(Some(Arc::new(field.clone().with_nullable(true))));
+            parts.push((at, part));
             Ok(Transformed::yes(parameter))
         };
         let main = transform_plan(plan.clone(), &mut |node| {
             node.map_expressions(on_expr(&mut |value| value.transform_up(on_expr(&mut replace))))
         })?;
 
-        let scalars = plans.iter().map(|(at, plan)| Ok((*at, self.node(plan, Wanted::default())?)));
+        let scalars = parts.iter().map(|(at, part)| match (part, SubqueryCall::of(part)) {
+            (_, Some((call, _))) => Ok((*at, self.subquery(call.subquery)?, call.form)),
+            (Expr::ScalarSubquery(own), _) => Ok((*at, Arc::new(self.query(&own.subquery)?), SubqueryForm::Scalar)),
+            _ => Err(Refusal::Expression),
+        });
         let scalars = scalars.collect::<Outcome<_>>()?;
         Ok(Query { scalars, root: self.node(&main.data, Wanted::default())? })
     }
@@ -88,7 +89,7 @@ impl Compiler<'_> {
         columns: &DFSchema,
     ) -> Outcome<ScalarCall> {
         let call = self.call(function.subquery, arguments, columns)?;
-        Ok(ScalarCall { call, is_exists: function.is_exists, result: function.result.data_type().clone() })
+        Ok(ScalarCall { call, form: function.form, result: function.result.data_type().clone() })
     }
 
     pub(super) fn lateral(&mut self, join: &LateralJoin, wanted: &Wanted) -> Outcome<Node> {
@@ -98,14 +99,17 @@ impl Compiler<'_> {
         Ok(Node::new(Lateral { input, call, is_outer: join.is_outer, schema: Arc::clone(join.schema().inner()) }, cost))
     }
 
+    fn subquery(&mut self, at: usize) -> Outcome<Arc<Query>> {
+        let query = match self.subqueries[at].clone() {
+            Some(query) => query,
+            None => Arc::new(self.query(&self.nested[at].plan)?),
+        };
+        Ok(Arc::clone(self.subqueries[at].insert(query)))
+    }
+
     fn call(&mut self, subquery: usize, arguments: &[Expr], columns: &DFSchema) -> Outcome<Call> {
         let nested = &self.nested[subquery];
-        let query = match self.subqueries[subquery].clone() {
-            Some(query) => query,
-            None => Arc::new(self.query(&nested.plan)?),
-        };
-        self.subqueries[subquery] = Some(Arc::clone(&query));
-
+        let query = self.subquery(subquery)?;
         let arguments = self.expressions(arguments, columns)?;
         let argument_types = nested.argument_types.clone();
         Ok(Call { query, arguments, first_argument: nested.first_argument, argument_types })
@@ -114,12 +118,12 @@ impl Compiler<'_> {
 
 impl Query {
     pub fn cost(&self) -> u64 {
-        self.scalars.iter().map(|(_, node)| node.cost).fold(self.root.cost, u64::saturating_add)
+        self.scalars.iter().map(|(_, query, _)| query.cost()).fold(self.root.cost, u64::saturating_add)
     }
 
     pub fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
-        for (at, subquery) in &self.scalars {
-            let value = only_value(&subquery.rows(run)?)?;
+        for (at, subquery, form) in &self.scalars {
+            let value = value_of(&subquery.rows(run)?, *form)?;
             run.values[*at] = ScalarValue::try_from_array(&value, 0)?;
         }
         self.root.rows(run)
@@ -159,11 +163,7 @@ impl ScalarCall {
     /// One value for each of `rows`, which must not be empty.
     pub fn results(&self, rows: &RecordBatch, run: &mut Run<'_>) -> Outcome<ArrayRef> {
         let results = self.call.results(rows, run)?;
-        if self.is_exists {
-            return Ok(Arc::new(BooleanArray::from(Vec::from_iter(results.iter().map(|rows| rows.num_rows() > 0)))));
-        }
-
-        let values = concatenated(&results.iter().map(only_value).collect::<Outcome<Vec<_>>>()?)?;
+        let values = concatenated(&results.iter().map(|rows| value_of(rows, self.form)).collect::<Outcome<Vec<_>>>()?)?;
         if *values.data_type() == self.result { Ok(values) } else { Err(Refusal::Expression) }
     }
 }
@@ -193,13 +193,23 @@ impl Operator for Lateral {
     }
 }
 
-/// The value of a scalar subquery that has returned `rows`, as an array with one element.
-fn only_value(rows: &RecordBatch) -> Outcome<ArrayRef> {
-    let column = rows.columns().first().ok_or(Refusal::Expression)?;
-    match rows.num_rows() {
-        0 => Ok(new_null_array(column.data_type(), 1)),
-        1 => Ok(Arc::clone(column)),
-        _ => Err(Refusal::Failure),
+/// The result of `value`, if that is a subquery without outer references.
+fn independent(value: &Expr) -> Option<&Field> {
+    match value {
+        Expr::ScalarSubquery(own) if own.outer_ref_columns.is_empty() => Some(own.subquery.schema().fields().first()?),
+        _ => SubqueryCall::of(value).filter(|(_, arguments)| arguments.is_empty()).map(|(call, _)| &*call.result),
+    }
+}
+
+/// The value of a subquery that has returned `rows`, as an array with one element.
+fn value_of(rows: &RecordBatch, form: SubqueryForm) -> Outcome<ArrayRef> {
+    let column = || rows.columns().first().cloned().ok_or(Refusal::Expression);
+    match (form, rows.num_rows()) {
+        (SubqueryForm::Exists, count) => Ok(Arc::new(BooleanArray::from(vec![count > 0]))),
+        (SubqueryForm::List, _) => Ok(Arc::new(SingleRowListArrayBuilder::new(column()?).build_list_array())),
+        (SubqueryForm::Scalar, 0) => Ok(new_null_array(column()?.data_type(), 1)),
+        (SubqueryForm::Scalar, 1) => column(),
+        (SubqueryForm::Scalar, _) => Err(Refusal::Failure),
     }
 }
 
