@@ -56,12 +56,23 @@ SHORT = {
     "SELECT c.name FROM unnest(ARRAY[{n}, 5, NULL]) wanted JOIN customers c ON c.id = wanted ORDER BY 1": ["Key scan on customers (id)"],
     """WITH RECURSIVE up AS (SELECT id, parent FROM regions WHERE id = {n} % 30 UNION ALL SELECT r.id, r.parent FROM regions r JOIN up ON r.id = up.parent)
        SELECT * FROM up ORDER BY id""": ["Key scan on regions (id)"],
+    "SELECT id FROM orders WHERE status = 'paid' AND customer = {n} ORDER BY id": ["Index scan on orders (customer)"],
+    "SELECT id FROM orders WHERE customer < {n} + 800 AND status = 'open' ORDER BY id": ["Index scan on orders (status, id)"],
+    f"SELECT id FROM orders o WHERE customer > {{n}} / 100 {NEWEST}": ["Index scan on orders (placed, id)"],
+    f"SELECT id FROM orders o WHERE customer = {{n}} {NEWEST}": ["Index scan on orders (customer)"],
+    "SELECT id FROM orders WHERE id = {n} OR customer IN (SELECT parent FROM regions WHERE id < {n} % 20) ORDER BY id":
+        ["Key scan on orders (id)", "Index scan on orders (customer)"],
+    """SELECT id, customer IN (SELECT nullif(id * 7, 70) FROM regions), customer NOT IN (SELECT id FROM regions WHERE id > 99),
+       id IN (SELECT o.id FROM orders o WHERE o.customer = r.customer AND o.total > 3) FROM orders r WHERE id IN (1, 10, 900, {n}) ORDER BY id""": [],
+    "SELECT id FROM orders WHERE id < {n} / 9 AND customer NOT IN (SELECT id * 7 FROM regions) ORDER BY id": ["Key scan on orders (id)"],
+    "SELECT c.id, o.id FROM customers c LEFT JOIN orders o ON o.customer = c.id WHERE o.id IN ({n}, 2, 3, 4, NULL) ORDER BY 2": ["Key scan on orders (id)"],
+    "SELECT id FROM customers WHERE name ILIKE '%SON _' || {n} % 10 || '%' ORDER BY id LIMIT 20": ["Key scan on customers (id)"],
 }
 
 # Each query begins as a short plan or never is one, with the reason that `EXPLAIN` gives.
 PHYSICAL = {
     "SELECT sum(total) FROM orders WHERE total > {n} / 100": "no key or index",
-    "SELECT sum(total) FROM orders WHERE status = 'paid' AND id > {n} / 100": "too many rows",
+    "SELECT count(*) FROM orders a JOIN orders b USING (status) WHERE a.id < 50 + {n} / 100": "too many rows",
     f"SELECT count(*) FROM (SELECT * FROM orders o {NEWEST}) newest JOIN customers c ON c.city = 'city ' || newest.id % {{n}}": "no key or index",
     "SELECT count(*) FROM regions WHERE random() < {n}": "volatile",
 }
@@ -103,10 +114,12 @@ def test_the_queries_of_an_application_are_short_and_right_at_every_position():
 
 
 def test_a_short_query_sees_the_writes_of_its_transaction():
-    writes = ("UPDATE orders SET customer = 9, placed = NULL WHERE id IN (1, 2)", "DELETE FROM customers WHERE id = 21", "DELETE FROM regions WHERE id = 3")
+    writes = ("UPDATE orders SET customer = 9, placed = NULL WHERE id IN (1, 2)", "DELETE FROM customers WHERE id = 21", "DELETE FROM regions WHERE id = 3",
+              "INSERT INTO orders (id, customer) VALUES (6000, 9), (6001, 9)", "DELETE FROM orders WHERE id IN (6001, 387, 4185)",
+              "UPDATE orders SET total = 0 WHERE customer = 9")
     queries = ("SELECT id, customer FROM orders WHERE id IN (1, 2, 3, 9999) ORDER BY id", "SELECT count(*) FROM regions",
                "SELECT o.id, c.name FROM orders o JOIN customers c ON c.id = o.customer WHERE o.id IN (1, 3, 4) ORDER BY 1",
-               "SELECT id FROM orders WHERE customer = 9 ORDER BY id", f"SELECT id FROM orders o {NEWEST}")
+               "SELECT * FROM regions ORDER BY id", "SELECT id, total FROM orders WHERE customer = 9 ORDER BY id", f"SELECT id FROM orders o {NEWEST}")
     with Deployment() as app, app.connect() as session:
         open_shop(app)
         app.replica.sql(*writes)
@@ -115,19 +128,20 @@ def test_a_short_query_sees_the_writes_of_its_transaction():
                 session.execute(write)
             for query in queries * 3:
                 assert session.execute(query).fetchall() == app.replica.sql(query), query
-            assert plan_of(session, queries[2])[0].startswith("Short plan")
+            for query in queries[2:]:
+                assert plan_of(session, query)[0].startswith("Short plan"), query
 
 
 def test_an_effect_happens_once_also_if_the_plan_gives_up_or_fails():
     with Deployment() as app, app.connect() as session:
         open_shop(app)
         session.execute("CREATE TABLE tickets (id serial PRIMARY KEY)")
-        numbered = "SELECT nextval('tickets_id_seq') FROM orders WHERE status = '{}' AND id < {}"
+        numbered = "SELECT nextval('tickets_id_seq') FROM orders a JOIN orders b USING (status) WHERE status = '{}' AND a.id < 30 AND (a.id + b.id) % {} = 14"
 
         drawn = []
-        for status, end in [("open", 200), ("paid", 4900)] * 3:
-            session.execute("EXPLAIN " + numbered.format(status, end))
-            drawn += [number for (number,) in session.execute(numbered.format(status, end))]
+        for status, divisor in [("open", 100), ("paid", 1000)] * 3:
+            session.execute("EXPLAIN " + numbered.format(status, divisor))
+            drawn += [number for (number,) in session.execute(numbered.format(status, divisor))]
         assert sorted(drawn) == list(range(1, len(drawn) + 1))
 
         for _ in range(3):

@@ -25,7 +25,7 @@ use daybook_net::ipc::{Call, Link, SharedCounters, Stream};
 use daybook_state::access::AccessState;
 use daybook_state::apply::{ChangeCounters, Metadata};
 use daybook_types::{Lsn, ShardId, TimestampMs, TopicId};
-use daybook_world::spawn_detached;
+use daybook_world::{RealClock, spawn_detached};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -33,6 +33,7 @@ use tokio::sync::watch;
 
 use crate::call_limit::CallLimit;
 use crate::feed::{Recent, Update};
+use crate::node_clock::NodeClock;
 use crate::server::{ToShard, WAKE_INTERVAL_MIN};
 use crate::shared_barriers::SharedBarriers;
 
@@ -54,6 +55,7 @@ struct Connection {
     sink_requests: Copied<SinkRequests>,
     members: Copied<MemberRoles>,
     recent: Mutex<Recent>,
+    record_clock: NodeClock<RealClock>,
     is_outdated: AtomicBool,
     applied: watch::Sender<Lsn>,
     /// The applied LSN after the last change of a watched topic.
@@ -103,6 +105,7 @@ pub fn connect(link: Link, runtime: Handle, lost: fn(io::Error) -> !) -> io::Res
         sink_requests,
         members,
         recent,
+        record_clock: NodeClock::new(RealClock),
         is_outdated,
         applied,
         topics,
@@ -143,6 +146,7 @@ impl Connection {
 
     /// The cut of all partitions, after entries that the feed has not sent. The node sends only the difference.
     fn latest_cut(&self) -> Cut {
+        let _permit = self.reads.acquire();
         let known = self.recent.lock().lsn();
         let steps = self.call(ToShard::steps_after(known));
 
@@ -171,6 +175,11 @@ impl Connection {
             *version = Some(latest);
         }
         Arc::clone(&copy.value.borrow())
+    }
+
+    fn ask(&self, query: Query) -> Answer {
+        let _permit = self.reads.acquire();
+        self.call(ToShard::query(query))
     }
 
     fn call<A: DeserializeOwned>(&self, call: Call<ToShard, A>) -> A {
@@ -281,10 +290,13 @@ impl ShardConnection for Connection {
             return answer;
         }
 
-        let _permit = self.reads.acquire();
         match query {
             Query::Cut() => Answer::Cut(self.latest_cut()),
-            query => self.call(ToShard::query(query)),
+            Query::RecordTime() => Answer::RecordTime(self.record_clock.time(|| match self.ask(query) {
+                Answer::RecordTime(time) => time,
+                _ => unreachable!("an answer has the variant of its query"),
+            })),
+            query => self.ask(query),
         }
     }
 

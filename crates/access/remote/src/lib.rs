@@ -8,6 +8,7 @@
 //! - `server.rs`: the side of the shard.
 //! - `connection.rs`: the side of the other process.
 //! - `feed.rs`: the recent changes, which the shard sends without a request.
+//! - `node_clock.rs`: the time of the shard, which usually needs no request.
 //! - `catalog_update.rs`: the changes of its copy of the topics.
 //! - `call_limit.rs`: how many of its calls run at once.
 //! - `shared_barriers.rs`: one call for the read barriers of many sessions.
@@ -16,6 +17,7 @@ mod call_limit;
 mod catalog_update;
 mod connection;
 mod feed;
+mod node_clock;
 mod server;
 mod shared_barriers;
 

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use datafusion::arrow::compute::kernels::comparison::{ilike, like};
 use datafusion::arrow::compute::{cast, concat};
 use datafusion::arrow::datatypes::{DataType, Field, Int64Type};
@@ -157,9 +157,35 @@ fn like_in_pieces(args: ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {
 }
 
 fn matches_pattern(args: &ScalarFunctionArgs, name: &str) -> Result<ArrayRef> {
-    let kernel = if name == "daybook_like" { like } else { ilike };
     let text = |at: usize| args.args[at].cast_to(&DataType::Utf8, None);
-    apply(&text(0)?, &text(1)?, |texts, patterns| Ok(Arc::new(kernel(texts, patterns)?)))?.into_array(args.number_rows)
+    let mut both = [text(0)?, text(1)?];
+    let mut ignores_case = name != "daybook_like";
+    // For most patterns, `ilike` compiles a regular expression, which takes longer than testing a thousand rows.
+    if ignores_case
+        && let Some(patterns) = ascii_lowercase(&both[1])
+        && let Some(texts) = ascii_lowercase(&both[0])
+    {
+        both = [texts, patterns];
+        ignores_case = false;
+    }
+
+    let kernel = if ignores_case { ilike } else { like };
+    apply(&both[0], &both[1], |texts, patterns| Ok(Arc::new(kernel(texts, patterns)?)))?.into_array(args.number_rows)
+}
+
+/// `None` unless `texts` has only ASCII.
+fn ascii_lowercase(texts: &ColumnarValue) -> Option<ColumnarValue> {
+    match texts {
+        ColumnarValue::Scalar(text) => {
+            let text = text.try_as_str()?.filter(|text| text.is_ascii())?;
+            Some(ColumnarValue::Scalar(text.to_ascii_lowercase().into()))
+        }
+        ColumnarValue::Array(texts) => {
+            let texts = texts.as_string_opt::<i32>().filter(|texts| texts.is_ascii())?;
+            let lower = StringArray::from_iter(texts.iter().map(|text| text.map(str::to_ascii_lowercase)));
+            Some(ColumnarValue::Array(Arc::new(lower)))
+        }
+    }
 }
 
 impl Argument {

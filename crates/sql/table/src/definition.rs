@@ -284,6 +284,9 @@ impl TableDefinition {
     /// Whether `other` makes the same rows from the same records. Its names and its rules for writes can differ.
     pub fn decodes_like(&self, other: &Self) -> bool {
         let is_same = |(own, other): (&Column, &Column)| {
+            if own == other {
+                return true;
+            }
             let renamed = Column { name: own.name.clone(), predecessors: own.predecessors.clone(), ..other.clone() };
             let for_writes = Column { default: own.default.clone(), modifier: own.modifier, ..renamed };
             *own == Column {

@@ -21,8 +21,8 @@ use datafusion::logical_expr::expr::{Placeholder, SetQuantifier};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, Extension, Join, LogicalPlan, LogicalPlanBuilder, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, Subquery, UserDefinedLogicalNodeCore, Volatility, lit,
+    ColumnarValue, Expr, ExprSchemable, Extension, Join, LogicalPlan, LogicalPlanBuilder, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Subquery, UserDefinedLogicalNodeCore, Volatility, lit,
 };
 
 use super::free_columns::{free_columns, is_correlated, subquery_mut};
@@ -112,7 +112,9 @@ fn membership(value: &Expr) -> Option<(&Expr, bool)> {
 fn joined_tests(node: &LogicalPlan) -> Vec<&Expr> {
     let LogicalPlan::Filter(filter) = node else { return Vec::new() };
     let mut tests = split_conjunction(&filter.predicate);
-    tests.retain(|term| matches!(term, Expr::InSubquery(test) if !test.negated && !is_correlated(&test.subquery.subquery)));
+    tests.retain(
+        |term| matches!(term, Expr::InSubquery(test) if !test.negated && !is_correlated(&test.subquery.subquery)),
+    );
     tests
 }
 

@@ -5,6 +5,7 @@
 use datafusion::sql::sqlparser::ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
 use datafusion::sql::sqlparser::ast::{DataType, Expr, Query, UnaryOperator};
 
+use super::parameters::number;
 use super::result_names::last;
 use super::synonyms::cast;
 use crate::build::call;
@@ -17,6 +18,11 @@ pub(super) fn rewrite(expr: &mut Expr) {
     *expr = match &*expr {
         Expr::Function(function) if last(&function.name).is_some_and(|name| COUNTING.contains(&name.as_str())) => {
             cast(expr.clone(), DataType::Int(None))
+        }
+        // A parameter gets its type from `= ANY`.
+        Expr::AllOp { left, compare_op: NotEq, right } if number(right).is_some() => {
+            let any = Expr::AnyOp { left: left.clone(), compare_op: Eq, right: right.clone(), is_some: false };
+            Expr::Nested(Box::new(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(any) }))
         }
         // ALL respects NULL elements, so `x < ANY (a)` becomes `NOT x >= ALL (a)`.
         Expr::AnyOp { left, compare_op, right, .. } if !matches!(**right, Expr::Subquery(_)) => {

@@ -33,6 +33,9 @@ pub(super) fn infer(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
         Expr::InList(own) if is_open(&own.expr) => {
             infer_alternatives(own.list.iter_mut().chain([&mut *own.expr]).collect(), schema)?;
         }
+        Expr::WindowFunction(call) if matches!(call.fun.name(), "lag" | "lead") => {
+            infer_alternatives(call.params.args.iter_mut().step_by(2).collect(), schema)?;
+        }
         Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
             ("coalesce" | "greatest" | "least" | "nullif", values) => {
                 infer_alternatives(values.iter_mut().collect(), schema)?;

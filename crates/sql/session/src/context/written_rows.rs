@@ -102,12 +102,11 @@ fn rows(at: &ReadAt, name: &str) -> Option<RecordBatch> {
 
 impl Scope {
     pub fn open(at: &Arc<ReadAt>, table: &Arc<WritableTable>) -> Self {
-        let empty = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
         *at.written.lock() = Some(WrittenRows {
             table: Arc::clone(table),
-            existing: empty.clone(),
+            existing: table.no_rows.clone(),
             unfit_columns: Vec::new(),
-            proposed: empty,
+            proposed: table.no_rows.clone(),
             defaults: 0,
             is_blind: false,
             last_lookup: None,

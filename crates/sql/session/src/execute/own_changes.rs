@@ -75,7 +75,7 @@ pub(crate) fn has_written(at: &ReadAt, inputs: &[Readable]) -> bool {
     let writes = at.writes.lock();
     inputs.iter().any(|input| match input {
         Readable::Table { topic, .. } | Readable::Topic(topic) => {
-            writes.as_ref().is_some_and(|writes| writes.uncommitted(topic).is_some())
+            writes.as_ref().is_some_and(|writes| writes.has_topic(topic))
         }
         Readable::View(_) | Readable::AllEvents | Readable::AllRows { .. } => false,
     })

@@ -181,7 +181,8 @@ const SIZES: &[(&str, &[usize])] = &[
 fn function(name: &'static str, arguments: &[usize], returns: DataType, kind: Kind) -> Arc<ScalarUDF> {
     let signature = |count: &usize| if *count == 0 { TypeSignature::Nullary } else { TypeSignature::Any(*count) };
     // A volatile function is not called during planning.
-    let is_volatile = matches!(kind, Kind::SetConfig(_) | Kind::Sequence(_) | Kind::AdvisoryLock(..));
+    let is_volatile = matches!(kind, Kind::SetConfig(_) | Kind::Sequence(_) | Kind::AdvisoryLock(..))
+        && name != sequences::NAME_OF_SEQUENCE;
     let volatility = if is_volatile { Volatility::Volatile } else { Volatility::Stable };
     let signature = Signature::one_of(arguments.iter().map(signature).collect(), volatility);
     Arc::new(ScalarUDF::new_from_impl(SessionFunction { name, signature, returns, kind }))

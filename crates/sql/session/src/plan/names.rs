@@ -327,7 +327,7 @@ impl SessionNames {
     /// its first refresh.
     fn refuse_unpopulated(&self, view: &CatalogItem) -> Result<(), SqlError> {
         let Some(result) = view.result_table().filter(|_| !self.policy_context.is_inspected) else { return Ok(()) };
-        let is_written = self.at.writes.lock().as_ref().and_then(|writes| writes.uncommitted(&result.topic)).is_some();
+        let is_written = self.at.writes.lock().as_ref().is_some_and(|writes| writes.has_topic(&result.topic));
         if is_written || RefreshStatus::of(view, &self.shared.shard).refreshed.is_some() {
             return Ok(());
         }

@@ -262,7 +262,8 @@ impl RangeScan {
 
     /// Whether it tests all that `other` does.
     fn is_within(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|scan| &scan.key.parts[..scan.equal.len() + usize::from(scan.has_limits())]);
+        let [own, others] =
+            [self, other].map(|scan| &scan.key.parts[..scan.equal.len() + usize::from(scan.has_limits())]);
         others.iter().all(|part| own.iter().any(|own| own.compared == part.compared))
     }
 

@@ -53,6 +53,8 @@ const SHOWN_BYTES_MAX: usize = 64;
 pub struct WritableTable {
     pub definition: TableDefinition,
     pub relation: Arc<Relation>,
+    /// Each statement needs this, and it has an array for each column.
+    pub no_rows: RecordBatch,
     pub(crate) shard: ShardClient,
     /// The columns in the key of a record.
     pub key: Vec<usize>,
@@ -101,9 +103,11 @@ impl WritableTable {
             write_json_string(&mut label, column.field_name().unwrap_or(&column.name));
             label + ":"
         };
+        let relation = Arc::new(Relation::table(definition.clone()));
         Ok(Self {
             definition: definition.clone(),
-            relation: Arc::new(Relation::table(definition.clone())),
+            no_rows: RecordBatch::new_empty(Arc::clone(relation.schema())),
+            relation,
             shard: shard.clone(),
             is_key_object: has_key_path || key.len() > 1,
             key,

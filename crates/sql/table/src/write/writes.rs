@@ -17,7 +17,7 @@
 //! Creating a table, or truncating one without a key, begins a new `TopicWrites`, and the earlier one stays for a
 //! rollback. After `INSERT …; SAVEPOINT s; TRUNCATE …`, the topic therefore has two, of which only the last counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -316,6 +316,30 @@ impl Writes {
         self.of_topic(topic).into_iter().flat_map(|writes| writes.keys.keys().copied()).collect()
     }
 
+    /// The rows of the keys that the transaction has written to `table`. `None` if they are more than `count_max`, if the
+    /// stored rows no longer count, or if a record does not fit the table.
+    pub fn written_rows(&self, table: &WritableTable, count_max: usize) -> Result<Option<RecordBatch>, SqlError> {
+        let writes = self.of_topic(&table.definition.topic).filter(|writes| writes.start == Start::Existing);
+        let Some(writes) = writes.filter(|writes| writes.keys.len() <= count_max) else { return Ok(None) };
+
+        let mut last = Vec::new();
+        for batch in BTreeSet::from_iter(writes.keys.keys().filter_map(|key| Some(writes.keys.get(key)?.0))) {
+            let records = self.buffer.lock().records(&writes.batches[batch as usize].1)?;
+            last.extend(records.into_iter().zip(0..).filter_map(|(record, number)| {
+                let position = writes.keys.get(&KeyHash::of(record.key.as_ref()?))?;
+                (*position == (batch, number) && record.value.is_some()).then_some(record)
+            }));
+        }
+
+        let found = Found::decode(table, last.len(), last.into_iter().enumerate().collect())?;
+        Ok((found.unfit_columns.is_empty() && !found.exists.contains(&false)).then_some(found.rows))
+    }
+
+    /// Whether the transaction has written to `topic`, or has created or truncated it.
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.of_topic(topic).is_some()
+    }
+
     /// What a scan of `topic` must add to the log. Later writes do not change it.
     pub fn uncommitted(&self, topic: &str) -> Option<Arc<dyn Uncommitted>> {
         let writes = self.of_topic(topic)?;
@@ -450,7 +474,7 @@ impl Found {
         let records: Vec<_> = found.into_iter().map(numbered).collect();
         let mut exists = vec![false; keys];
         if records.is_empty() {
-            let rows = RecordBatch::new_empty(Arc::clone(table.relation.schema()));
+            let rows = table.no_rows.clone();
             return Ok(Self { exists, rows, may_lack_rows: false, unfit_columns: Vec::new(), records });
         }
 

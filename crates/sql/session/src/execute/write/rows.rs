@@ -214,8 +214,8 @@ pub(super) async fn insert_result(
     Ok(())
 }
 
-/// Inserts the rows of `VALUES`. `queries` compute the values that are neither constants nor parameters. Each column is
-/// collected as text, and is then converted to its type.
+/// Inserts the rows of `VALUES`. `queries` compute the values that are neither constants nor parameters. A column whose
+/// values can have several types is collected as text. Each is then converted to its type.
 async fn insert_values(
     session: &mut SessionState,
     run: &mut Run,
@@ -232,6 +232,13 @@ async fn insert_values(
     let columns = inserted_columns(&plan.table, plan.columns.as_deref(), rows.first().map_or(0, Vec::len))?;
     let mut arrays: Vec<ArrayRef> = Vec::new();
     for (value_index, at) in columns.iter().enumerate() {
+        if let [row] = rows
+            && let Operand::Parameter(index) = row[value_index]
+        {
+            arrays.push(run.parameter(index, 1)?);
+            continue;
+        }
+
         let needed = rows.iter().filter(|row| matches!(row[value_index], Operand::Default)).count();
         let defaults = default_values(session, run, *at, needed).await?;
         let mut used = 0;

@@ -19,7 +19,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use datafusion::physical_plan::execute_stream;
 use daybook_query::{Named, SqlError, to_sql_error};
-use daybook_table::write::{Encoded, KeyHash, KeySet, RowError, UniqueKey, in_background};
+use daybook_table::write::{Encoded, KeyHash, KeySet, RowError, UniqueKey};
 use daybook_view::{IndexKey, KeyRange, SnapshotError};
 use futures::TryStreamExt;
 
@@ -34,7 +34,7 @@ use crate::execute::session_state::SessionState;
 use crate::read::interruptible_plan::interruptible;
 use crate::scan::relations::TopicScan;
 
-/// The most values in one lookup. It holds the lock of the stored table, so it must be short.
+/// The most values in one lookup. It holds the lock of the stored table and blocks the task, so it must be short.
 const LOOKUP_VALUES_MAX: usize = 1024;
 
 /// Finds the rows that have the values of the new `rows`.
@@ -152,11 +152,7 @@ async fn stored_holders(
     let values = key.values(rows)?;
 
     while table.reach(lsn).await.is_ok() {
-        let view = table.rows.clone();
-        let key = Arc::clone(key);
-        let equal = values.clone();
-        let found = in_background(move || Ok(view.latest_range(lsn, KeyRange::of_values(&key, equal))));
-        match found.await? {
+        match table.rows.latest_range(lsn, KeyRange::of_values(key, values.clone())) {
             // The table has begun to apply a large batch of changes since `reach` returned. Wait for it again.
             Err(SnapshotError::NotYet { .. }) => {}
             found => return Ok(found.ok().flatten()),

@@ -27,6 +27,8 @@ use crate::plan::catalog::pg::hashed;
 use crate::plan::names::SessionNames;
 
 const SETVAL: &str = "setval";
+/// The only one of these functions that neither reads nor changes a counter.
+pub(super) const NAME_OF_SEQUENCE: &str = "pg_get_serial_sequence";
 
 /// The name of each function, its numbers of arguments, and the type of its result.
 pub(super) const FUNCTIONS: [(&str, &[usize], DataType); 5] = [
@@ -34,7 +36,7 @@ pub(super) const FUNCTIONS: [(&str, &[usize], DataType); 5] = [
     (SETVAL, &[2, 3], DataType::Int64),
     ("currval", &[1], DataType::Int64),
     ("lastval", &[0], DataType::Int64),
-    ("pg_get_serial_sequence", &[2], DataType::Utf8),
+    (NAME_OF_SEQUENCE, &[2], DataType::Utf8),
 ];
 
 /// The optimizer removes a call whose value is not needed. For `setval`, that would lose its effect.
@@ -90,7 +92,7 @@ pub(super) fn call(names: &SessionNames, function: &str, args: &ScalarFunctionAr
 
     let first = argument(0, DataType::Utf8)?;
     let texts = Vec::from_iter(first.as_string::<i32>());
-    if function == "pg_get_serial_sequence" {
+    if function == NAME_OF_SEQUENCE {
         let columns = argument(1, DataType::Utf8)?;
         let pairs = texts.iter().zip(columns.as_string::<i32>()).map(|(table, column)| table.zip(column));
         let found = pairs.map(|pair| pair.map_or(Ok(None), |(table, column)| name_of(names, table, column)));

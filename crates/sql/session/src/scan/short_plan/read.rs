@@ -8,19 +8,20 @@
 //! If several indexes fit, each execution reads the one with the fewest entries. An index that gives the order competes
 //! with the length of the prefix that the sort asks for, so a filter that drops most of its rows makes it lose.
 //!
-//! A session that writes finds keys through `TableLookup`, which includes its uncommitted rows, and does not wait.
+//! A session that writes finds keys through `TableLookup`, which includes its uncommitted rows, and does not wait. In any
+//! other read, all uncommitted rows take the place of the stored rows with their keys.
 
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
-use datafusion::arrow::compute::concat_batches;
+use datafusion::arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, LogicalPlan, TableScan};
 use daybook_table::Relation;
 use daybook_table::write::WritableTable;
-use daybook_view::{KeyRange, SnapshotError, TableHandle, ViewHandle};
+use daybook_view::{KeyRange, RangeRows, SnapshotError, TableHandle, ViewHandle};
 use futures::FutureExt;
 
 use super::compile::{Compiler, Order, ROWS_OF_LIST, ROWS_OF_PAGE, ROWS_OF_RANGE, ROWS_OF_RELATION_MIN, Wanted};
@@ -35,6 +36,8 @@ use crate::scan::table_scan::report_omitted;
 
 /// A whole range is read instead of a prefix if it has at most this many times as many rows, because a prefix can grow.
 const ROWS_PER_PREFIX_ROW: usize = 2;
+/// Each read of a range decodes all rows that the transaction has written to the table.
+const WRITTEN_ROWS_MAX: usize = 1024;
 
 #[derive(Debug)]
 struct Read {
@@ -107,7 +110,8 @@ impl Compiler<'_> {
 
         let is_exact = one_key.is_some();
         let order = wanted.order.filter(|_| key.is_none());
-        let (choices, ordered) = if is_exact { Default::default() } else { self.choices(view, &filters, order.as_ref()) };
+        let (choices, ordered) =
+            if is_exact { Default::default() } else { self.choices(view, &filters, order.as_ref()) };
 
         let costs = choices.iter().map(|ranges| ranges.iter().map(|range| cost_of(range, false)).sum());
         let cost = match costs.chain(ordered.iter().map(|range| cost_of(range, true))).min() {
@@ -177,7 +181,8 @@ impl Operator for Read {
         let key = self.key_values(&run.values);
         let rows = match self.rows_with_writes(key.as_deref(), run) {
             Some(rows) => with_columns(&rows, &self.columns, &self.schema)?,
-            None => self.stored_rows(key, run)?,
+            None if !self.input.is_written(run) => self.stored_rows(key, run)?,
+            None => self.with_written_rows(run)?,
         };
         run.spend(rows.num_rows())?;
         Ok(rows)
@@ -210,11 +215,9 @@ impl Read {
     fn stored_rows(&self, key: Option<Vec<ScalarValue>>, run: &mut Run<'_>) -> Outcome<RecordBatch> {
         self.input.check(run)?;
         let view = &self.input.view;
-        let lsn = run.reading.lsn;
-        let unreadable = |error| self.input.refusal(error);
-
         if let Some(key) = key {
-            let mut found = view.lookup(lsn, &key).map_err(unreadable)?.ok_or(Refusal::Unreadable)?;
+            let found = view.lookup(run.reading.lsn, &key).map_err(|error| self.input.refusal(error))?;
+            let mut found = found.ok_or(Refusal::Unreadable)?;
             // A view can have a group for NULL, but nothing equals NULL.
             if key.iter().any(ScalarValue::is_null) {
                 found.clear();
@@ -225,57 +228,86 @@ impl Read {
         if self.is_exact {
             return Err(Refusal::Expression);
         }
-        if let Some(rows) = self.rows_of_ranges(run)? {
-            return Ok(rows);
+
+        let (parts, last) = self.rows_without_key(&self.columns, run)?;
+        let rows =
+            self.joined(parts.iter().map(|rows| batch(&self.schema, rows.columns().to_vec(), rows.num_rows())))?;
+        self.note_prefix(last.map(|last| rows.slice(last, 1)), run)?;
+        Ok(rows)
+    }
+
+    /// The stored rows whose keys the transaction has not written, and all rows that it has written.
+    fn with_written_rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        let Reading { at, shared, .. } = run.reading;
+        let table = self.input.table.as_ref().and_then(|table| table.writable.as_ref());
+        let table = table.filter(|_| !self.is_exact && !at.rules().is_as_of).ok_or(Refusal::OwnWrites)?;
+        self.input.check(run)?;
+
+        let own =
+            at.read_writes(&shared.shard, &table.definition, |writes| writes.written_rows(table, WRITTEN_ROWS_MAX));
+        let own = own.ok().flatten().ok_or(Refusal::OwnWrites)?;
+        let (mut parts, last) = self.rows_without_key(&Vec::from_iter(0..own.num_columns()), run)?;
+        let last = last.map(|last| with_columns(&parts[0].slice(last, 1), &self.columns, &self.schema));
+        self.note_prefix(last.transpose()?, run)?;
+
+        for rows in &mut parts {
+            let is_kept = at.read_writes(&shared.shard, &table.definition, |writes| {
+                let keys = table.deletions(rows)?.hashes;
+                Ok(Vec::from_iter(keys.iter().map(|key| !writes.has_written(&table.definition.topic, key))))
+            });
+            *rows = filter_record_batch(rows, &is_kept.map_err(|_| Refusal::OwnWrites)?.into())?;
+        }
+        self.joined(parts.iter().chain([&own]).map(|rows| with_columns(rows, &self.columns, &self.schema)))
+    }
+
+    /// These `columns` of the ranges, or else of all rows. If a range has ended early, also the index of its last row.
+    fn rows_without_key(&self, columns: &[usize], run: &Run<'_>) -> Outcome<(Vec<RecordBatch>, Option<usize>)> {
+        let view = &self.input.view;
+        let unreadable = |error| self.input.refusal(error);
+        if let Some(RangeRows { rows, last }) = self.rows_of_ranges(columns, run).map_err(unreadable)? {
+            return Ok((vec![rows], last));
         }
 
-        let found = view.all_if_few(lsn, &self.columns).map_err(unreadable)?;
+        let found = view.all_if_few(run.reading.lsn, columns).map_err(unreadable)?;
         run.reading.at.note_read(|| format!("Full scan on {}", view.name()));
-        self.joined(found.ok_or(Refusal::TooManyRows)?.iter().map(|rows| self.with_schema(rows)))
+        Ok((found.ok_or(Refusal::TooManyRows)?, None))
+    }
+
+    /// Tells the sort the `last` row of its prefix, if more rows can follow.
+    fn note_prefix(&self, last: Option<RecordBatch>, run: &mut Run<'_>) -> Outcome<()> {
+        if let Some((ordered, last)) = self.ordered.as_ref().zip(last) {
+            run.prefixes[ordered.prefix].last = Some(evaluate_all(&ordered.keys, &last, run)?);
+        }
+        Ok(())
     }
 
     /// `None` if there are no ranges, if their index is not ready, or if they have too many rows.
-    fn rows_of_ranges(&self, run: &mut Run<'_>) -> Outcome<Option<RecordBatch>> {
+    fn rows_of_ranges(&self, columns: &[usize], run: &Run<'_>) -> Result<Option<RangeRows>, SnapshotError> {
         let Reading { at, lsn, .. } = run.reading;
         let view = &self.input.view;
-        let unreadable = |error| self.input.refusal(error);
-        let read = |choices| read_narrowest((view, at), lsn, choices, Some(&self.columns), run.rows_left);
+        let read = |choices| read_narrowest((view, at), lsn, choices, Some(columns), run.rows_left);
 
-        let of_choice = |ranges| Self::with_values(ranges, run);
-        let mut choices = Vec::from_iter(self.choices.iter().map(Vec::as_slice).filter_map(of_choice));
+        let mut choices = Vec::from_iter(self.choices.iter().filter_map(|ranges| Self::with_values(ranges, run)));
         let ordered = self.ordered.as_ref().and_then(|OrderedRange { range, prefix, .. }| {
             let count = Some(run.prefixes[*prefix].count).filter(|count| *count <= run.rows_left);
             range.with_values(&run.values, count, run.rows_left)
         });
 
-        let mut found = None;
         match ordered.map(|range| (range.first, range)) {
             Some((Some(first), range)) => {
                 let rows_max = (first.count * ROWS_PER_PREFIX_ROW).min(run.rows_left);
-                let narrower = if choices.is_empty() { Ok(None) } else { view.narrowest(lsn, &choices, rows_max) };
-                let ranges = narrower.map_err(unreadable)?.map_or_else(|| vec![range], |at| choices.swap_remove(at));
-                found = read(vec![ranges]).map_err(unreadable)?;
+                let narrower = if choices.is_empty() { None } else { view.narrowest(lsn, &choices, rows_max)? };
+                if let Some(found) = read(vec![narrower.map_or_else(|| vec![range], |at| choices.swap_remove(at))])? {
+                    return Ok(Some(found));
+                }
             }
             whole => choices.extend(whole.map(|(_, range)| vec![range])),
         }
-        if found.is_none() {
-            found = read(choices).map_err(unreadable)?;
-        }
-        let Some(found) = found else { return Ok(None) };
-
-        let rows = self.with_schema(&found.rows)?;
-        if let Some((ordered, last)) = self.ordered.as_ref().zip(found.last) {
-            run.prefixes[ordered.prefix].last = Some(evaluate_all(&ordered.keys, &rows.slice(last, 1), run)?);
-        }
-        Ok(Some(rows))
+        read(choices)
     }
 
     fn with_values<'r>(ranges: &'r [RangeScan], run: &Run<'_>) -> Option<Vec<KeyRange<'r>>> {
         ranges.iter().map(|range| range.with_values(&run.values, None, run.rows_left)).collect()
-    }
-
-    fn with_schema(&self, rows: &RecordBatch) -> Outcome<RecordBatch> {
-        batch(&self.schema, rows.columns().to_vec(), rows.num_rows())
     }
 
     fn joined(&self, parts: impl Iterator<Item = Outcome<RecordBatch>>) -> Outcome<RecordBatch> {
@@ -293,6 +325,10 @@ impl Read {
 
 impl Operator for Count {
     fn rows(&self, run: &mut Run<'_>) -> Outcome<RecordBatch> {
+        if self.input.is_written(run) {
+            return Err(Refusal::OwnWrites);
+        }
+
         self.input.check(run)?;
         let view = &self.input.view;
         let count = view.count_at(run.reading.lsn).map_err(|error| self.input.refusal(error))?;
@@ -318,13 +354,15 @@ impl StoredInput {
         Some(Self { view: view.reading_only(scan.projection.as_deref()), table: Some(table) })
     }
 
-    /// Gives up unless the stored rows are all that the statement needs.
+    fn is_written(&self, run: &Run<'_>) -> bool {
+        let writes = run.reading.at.writes.lock();
+        self.table.as_ref().zip(writes.as_ref()).is_some_and(|(table, writes)| writes.has_topic(&table.topic))
+    }
+
+    /// Gives up if the table omits records, and the client would not learn of that.
     fn check(&self, run: &Run<'_>) -> Outcome<()> {
         let Some(table) = &self.table else { return Ok(()) };
         let at = run.reading.at;
-        if at.writes.lock().as_ref().is_some_and(|writes| writes.uncommitted(&table.topic).is_some()) {
-            return Err(Refusal::OwnWrites);
-        }
 
         // If the table has rejected records, or keys in several partitions, the client must get a notice.
         let (records, superseded) = table.stored.counts();

@@ -20,7 +20,7 @@ pub(crate) enum Refusal {
     NoStoredRows,
     #[error("the keys and the indexes that are ready leave too many rows")]
     TooManyRows,
-    #[error("the transaction has written to a table that the query does not read by its key")]
+    #[error("the transaction has written to a table in a way that only a physical plan can read")]
     OwnWrites,
     #[error("a table has not reached the position yet")]
     Behind(Box<TableHandle>),
