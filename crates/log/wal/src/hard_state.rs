@@ -1,6 +1,6 @@
 //! Stores Raft's *hard state*: the current term, and the candidate for which this member has voted. A member that
 //! forgot it could vote twice in one term. It is a small file next to the segments, and is replaced atomically by a
-//! rename.
+//! rename. On a full disk it is overwritten in place, because a leader must store a new term to give up its role.
 //!
 //! Layout: magic (8 bytes), format version (u32), length (u32), CRC32C of all other bytes (u32), the caller's bytes.
 //! See `docs/formats/wal.md`.
@@ -9,7 +9,7 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use bytes::Bytes;
-use daybook_world::{Disk, DiskError};
+use daybook_world::{Disk, DiskError, DiskFile};
 
 use crate::directory::{HARD_STATE, HARD_STATE_NEW};
 use crate::error::{Damage, DamageReason, OpenError};
@@ -20,16 +20,27 @@ const HEADER_BYTES: usize = 20;
 /// Hard states are a few dozen bytes; more is a mistake.
 pub const HARD_STATE_BYTES_MAX: usize = 64 * 1024;
 
-/// Durable on return. A crash at any moment leaves the old or the new one, whole.
+/// Durable on return. A crash at any moment leaves the old or the new one, whole. Only on a full disk can it leave a
+/// damaged one, which the witness replaces by the old one.
 pub(crate) fn save(disk: &dyn Disk, dir: &Path, content: &[u8]) -> Result<(), DiskError> {
     assert!(content.len() <= HARD_STATE_BYTES_MAX, "a hard state of {} bytes", content.len());
     let new = dir.join(HARD_STATE_NEW);
     let path = dir.join(HARD_STATE);
-    let file = disk.create(&new)?;
-    file.write_all_at(&[IoSlice::new(&encode(content))], 0)?;
-    file.sync_data()?;
-    disk.rename(&new, &path)?;
-    disk.sync_dir(dir)
+    let bytes = encode(content);
+    match disk.create(&new).and_then(|file| write(&*file, &bytes)) {
+        Ok(()) => disk.rename(&new, &path).and_then(|()| disk.sync_dir(dir)),
+        Err(error) if error.is_full() && disk.exists(&path)? => {
+            let file = disk.open(&path)?;
+            file.set_len(bytes.len() as u64)?;
+            write(&*file, &bytes)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn write(file: &dyn DiskFile, bytes: &[u8]) -> Result<(), DiskError> {
+    file.write_all_at(&[IoSlice::new(bytes)], 0)?;
+    file.sync_data()
 }
 
 pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Bytes>, OpenError> {

@@ -26,6 +26,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, collect};
 use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
+use daybook_query::{WindowResults, with_bounded_windows};
 use parking_lot::Mutex;
 
 use crate::codec;
@@ -49,7 +50,8 @@ impl SlotPlan {
     pub fn new(plan: &LogicalPlan, session: &SessionState) -> Result<Self> {
         let rows = Rows::default();
         let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SlotPlanner(Arc::clone(&rows)))]);
-        let plan = block_on(planner.create_physical_plan(plan, session))?;
+        let plan = with_bounded_windows(plan.clone(), WindowResults::Collected)?;
+        let plan = block_on(planner.create_physical_plan(&plan, session))?;
         let plan = plan.transform_up(sort_ties)?.data;
         plan.apply(check_accumulators)?;
         Ok(Self { plan, rows, context: session.task_ctx() })

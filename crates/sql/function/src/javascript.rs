@@ -64,6 +64,9 @@ impl ScriptFunction {
             return Ok(None);
         }
 
+        // The engine looks for an interruption only in a call with many steps.
+        check_interruption()?;
+
         // The JavaScript engine is kept after the statement has ended, so its memory must not count for the user who
         // happens to make this call.
         let result = daybook_account::for_all_users(|| caller.call(arguments, || check_interruption().is_err()));
@@ -98,7 +101,6 @@ impl ScalarUDFImpl for ScriptFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        check_interruption().map_err(external)?;
         let columns = (0..args.args.len()).map(|at| Argument::texts(&args, at)).collect::<Result<Vec<_>>>()?;
 
         let mut caller = self.script.caller(daybook_account::process_bytes_max() / IDLE_ENGINES_SHARE);

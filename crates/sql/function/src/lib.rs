@@ -25,6 +25,7 @@
 
 mod aggregates;
 mod as_of;
+mod bounded_windows;
 mod builder;
 mod captured_types;
 mod checked;
@@ -71,6 +72,7 @@ use datafusion::execution::session_state::SessionState;
 
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
+pub use bounded_windows::{WindowResults, bounded_window};
 pub use builder::Function;
 pub use captured_types::{CAPTURED_INPUT, COMPARED_WITH_CONSTANTS, accepts_every_type, change_of_case, read_as};
 pub use checked::checked_operator;

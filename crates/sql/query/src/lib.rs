@@ -89,8 +89,9 @@ pub use bound_columns::type_category;
 pub use context::{Extras, QueryContext, QueryPlans, finish_view_plan, result_columns};
 pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall, SubqueryForm};
 pub use daybook_function::{
-    FOLD_INPUT, Fold, NOW_FUNCTIONS, SESSION_END, SESSION_START, VERSION, adds_time_zone, bound_constants,
-    bytea_of_text, fold_of_window, jsonb_field, large_constant_bytes, move_to_utc, piece_rows, uuid_field,
+    FOLD_INPUT, Fold, NOW_FUNCTIONS, SESSION_END, SESSION_START, VERSION, WindowResults, adds_time_zone,
+    bound_constants, bounded_window, bytea_of_text, fold_of_window, jsonb_field, large_constant_bytes, move_to_utc,
+    piece_rows, uuid_field,
 };
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;
@@ -117,6 +118,7 @@ pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
 pub use physical::join_order::{JoinChooser, JoinStep, order_joins, rows_into_joins};
 pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
+pub use physical::with_bounded_windows;
 pub use query_memory::QueryMemory;
 pub use rewrite::{cast_parameters, column_names, output_name, parameter_number, print_catalog_vectors, without_marks};
 pub use row_filter::{RowFilter, over_input, with_lookup};

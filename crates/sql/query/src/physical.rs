@@ -15,16 +15,19 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::common::Result;
+use datafusion::common::tree_node::Transformed;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
+use daybook_function::{WindowResults, bounded_window};
 
 use crate::optimize::{Replacement, replace};
 use crate::shared_rows::{SharedPlanner, share_equal_aggregates};
 use crate::subquery_order::{AppendBranches, has_implicit_order};
+use crate::walk::plan::transform_plan;
 use crate::workarounds::barriers::AddBarriers;
 use crate::workarounds::late_projections::LateProjections;
 use crate::workarounds::range_frames::WaitForNullPeers;
@@ -73,8 +76,19 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
     }
 
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
+    let plan = with_bounded_windows(plan, WindowResults::Streamed)?;
     let plan = scan_hints::add(planner.create_physical_plan(&plan, &*state).await?)?;
     spilling_join::wrap(plan, largest_scan.unwrap_or(0))
+}
+
+/// Applies [`bounded_window`] to all window functions of `plan`.
+pub fn with_bounded_windows(plan: LogicalPlan, results: WindowResults) -> Result<LogicalPlan> {
+    let bounded = transform_plan(plan, &mut |node| {
+        let LogicalPlan::Window(mut window) = node else { return Ok(Transformed::no(node)) };
+        window.window_expr = window.window_expr.into_iter().map(|call| bounded_window(call, results)).collect();
+        Ok(Transformed::yes(LogicalPlan::Window(window)))
+    });
+    Ok(bounded?.data)
 }
 
 pub(crate) fn rules() -> Vec<PhysicalRule> {

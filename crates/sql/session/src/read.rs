@@ -33,6 +33,7 @@ pub(crate) mod scan_order;
 pub(crate) mod short_parts;
 pub(crate) mod skip_errors;
 pub(crate) mod slow_input;
+mod unnest_pieces;
 pub(crate) mod view_progress;
 
 use std::sync::Arc;

@@ -253,6 +253,18 @@ fn a_failed_hard_state_poisons_and_the_old_one_stays() {
 }
 
 #[test]
+fn a_full_disk_still_takes_a_new_hard_state() {
+    let disk = FaultDisk::new();
+    let wal = open_without_spares(&disk);
+    wal.save_hard_state(b"old").unwrap();
+    disk.fail_after(FaultPoint::Write, 0, ErrorKind::StorageFull);
+    wal.save_hard_state(b"newer").unwrap();
+    assert!(wal.failure().is_none());
+    drop(wal);
+    assert_eq!(open(&disk.power_cut(3)).0.hard_state().unwrap(), &b"newer"[..]);
+}
+
+#[test]
 fn a_log_that_cannot_begin_a_segment_is_poisoned_and_reopens() {
     for (point, successes) in
         [(FaultPoint::Name, 0), (FaultPoint::Name, 1), (FaultPoint::Sync, 0), (FaultPoint::Sync, 1)]

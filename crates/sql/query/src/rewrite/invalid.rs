@@ -18,6 +18,11 @@ use super::set_returning_functions::row_function;
 use crate::SqlError;
 use crate::walk::ast::{EachRelation, Pass, visit_own_expressions, walk};
 
+/// The limits of PostgreSQL.
+const CUBE_ELEMENTS_MAX: usize = 12;
+const GROUPING_SETS_MAX: usize = 4096;
+const FEWER_SETS: &str = "list the combinations that you need in GROUPING SETS";
+
 pub(super) fn refuse(query: &mut Query) -> Result<(), SqlError> {
     walk(query, &mut Invalid).break_value().map_or(Ok(()), Err)
 }
@@ -134,6 +139,8 @@ fn check_select(select: &mut Select) -> Result<(), SqlError> {
     if !keys.iter().any(|key| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_))) {
         return Ok(());
     }
+    check_set_count(keys)?;
+
     let mut used = Vec::new();
     visit_own_expressions(keys, &mut |key| {
         for item in &select.projection {
@@ -149,6 +156,29 @@ fn check_select(select: &mut Select) -> Result<(), SqlError> {
         }
         Ok(())
     })
+}
+
+/// The planner lists all grouping sets, and cannot be interrupted meanwhile.
+fn check_set_count(keys: &[Expr]) -> Result<(), SqlError> {
+    let mut count = 1_usize;
+    for key in keys {
+        count = count.saturating_mul(match key {
+            Expr::Cube(elements) if elements.len() > CUBE_ELEMENTS_MAX => {
+                let message = format!("CUBE is limited to {CUBE_ELEMENTS_MAX} elements");
+                return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message).with_hint(FEWER_SETS));
+            }
+            Expr::Cube(elements) => 1 << elements.len(),
+            Expr::Rollup(elements) => elements.len() + 1,
+            Expr::GroupingSets(sets) => sets.len(),
+            _ => 1,
+        });
+    }
+
+    if count > GROUPING_SETS_MAX {
+        let message = format!("too many grouping sets present (maximum {GROUPING_SETS_MAX})");
+        return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).with_hint(FEWER_SETS));
+    }
+    Ok(())
 }
 
 fn has_no_condition(operator: &JoinOperator) -> bool {

@@ -5,7 +5,7 @@
 //! runtime, and can be dropped only then.
 //!
 //! An operator can copy its constants for each row. If they are large, it gets smaller batches, so that it reaches a check
-//! before it has used too much memory.
+//! before it has used too much memory. So does `unnest`, which copies a row for each element.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use daybook_query::{SqlError, check_interruption, large_constant_bytes, piece_rows, to_sql_error};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::unnest_pieces::UnnestedLists;
+
 const NAME: &str = "InterruptibleExec";
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -29,8 +31,15 @@ struct InterruptibleExec {
     operator: Plan,
     /// Set if the operator has large constants. It limits the batches that the operator makes itself, as a join does.
     own_rows_max: Option<usize>,
-    /// Set if the next operator has large constants.
-    output_rows_max: Option<usize>,
+    /// Set if the next operator needs smaller batches.
+    pieces: Option<Pieces>,
+}
+
+#[derive(Clone, Debug)]
+enum Pieces {
+    /// The next operator has large constants.
+    Rows(usize),
+    Unnested(UnnestedLists),
 }
 
 /// Adds a check above each operator of an optimized plan.
@@ -47,7 +56,7 @@ pub(crate) fn without_checks(text: &str) -> String {
     operators.collect()
 }
 
-fn with_checks(plan: Plan, output_rows_max: Option<usize>) -> Result<Plan> {
+fn with_checks(plan: Plan, pieces: Option<Pieces>) -> Result<Plan> {
     let mut constant_bytes = 0;
     plan.apply_expressions(&mut |expression| {
         constant_bytes += large_constant_bytes(expression);
@@ -55,8 +64,9 @@ fn with_checks(plan: Plan, output_rows_max: Option<usize>) -> Result<Plan> {
     })?;
 
     let own_rows_max = piece_rows(constant_bytes);
-    let operator = plan.map_children(|input| with_checks(input, own_rows_max).map(Transformed::yes))?.data;
-    Ok(Arc::new(InterruptibleExec { operator, own_rows_max, output_rows_max }))
+    let of_input = UnnestedLists::of(&plan).map(Pieces::Unnested).or(own_rows_max.map(Pieces::Rows));
+    let operator = plan.map_children(|input| with_checks(input, of_input.clone()).map(Transformed::yes))?.data;
+    Ok(Arc::new(InterruptibleExec { operator, own_rows_max, pieces }))
 }
 
 fn with_batch_rows(context: &TaskContext, rows: usize) -> Arc<TaskContext> {
@@ -72,14 +82,18 @@ fn with_batch_rows(context: &TaskContext, rows: usize) -> Arc<TaskContext> {
     ))
 }
 
-fn in_pieces(rows: SendableRecordBatchStream, rows_max: usize) -> SendableRecordBatchStream {
+fn in_pieces<P: Iterator<Item = Result<RecordBatch>> + Send + 'static>(
+    rows: SendableRecordBatchStream,
+    divide: impl Fn(RecordBatch) -> P + Send + 'static,
+) -> SendableRecordBatchStream {
     let schema = rows.schema();
-    let pieces = rows.map_ok(move |batch: RecordBatch| {
-        let count = batch.num_rows();
-        let piece = move |start: usize| Ok::<_, DataFusionError>(batch.slice(start, rows_max.min(count - start)));
-        stream::iter((0..count).step_by(rows_max).map(piece))
-    });
+    let pieces = rows.map_ok(move |batch| stream::iter(divide(batch)));
     Box::pin(RecordBatchStreamAdapter::new(schema, pieces.try_flatten()))
+}
+
+fn slices(batch: RecordBatch, rows_max: usize) -> impl Iterator<Item = Result<RecordBatch>> {
+    let count = batch.num_rows();
+    (0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start))))
 }
 
 impl DisplayAs for InterruptibleExec {
@@ -102,7 +116,7 @@ impl ExecutionPlan for InterruptibleExec {
     }
 
     fn with_new_children(self: Arc<Self>, mut children: Vec<Plan>) -> Result<Plan> {
-        Ok(Arc::new(Self { operator: children.swap_remove(0), ..*self }))
+        Ok(Arc::new(Self { operator: children.swap_remove(0), pieces: self.pieces.clone(), ..*self }))
     }
 
     fn apply_expressions(
@@ -116,9 +130,11 @@ impl ExecutionPlan for InterruptibleExec {
         let smaller = self.own_rows_max.filter(|rows| *rows < context.session_config().batch_size());
         let context = smaller.map(|rows| with_batch_rows(&context, rows)).unwrap_or(context);
         let mut rows = self.operator.execute(partition, context)?;
-        if let Some(rows_max) = self.output_rows_max {
-            rows = in_pieces(rows, rows_max);
-        }
+        rows = match self.pieces.clone() {
+            Some(Pieces::Rows(rows_max)) => in_pieces(rows, move |batch| slices(batch, rows_max)),
+            Some(Pieces::Unnested(lists)) => in_pieces(rows, move |batch| lists.clone().pieces(batch)),
+            None => rows,
+        };
 
         let check = |batch| check_interruption().map_err(|error| DataFusionError::External(Box::new(error))).and(batch);
         Ok(Box::pin(RecordBatchStreamAdapter::new(rows.schema(), rows.map(check))))

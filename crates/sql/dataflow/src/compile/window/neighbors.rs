@@ -29,7 +29,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, WindowExpr};
 use datafusion::physical_planner::create_window_expr;
-use daybook_query::{ColumnWatermark, fold_of_window, length_range_us, literal};
+use daybook_query::{ColumnWatermark, WindowResults, bounded_window, fold_of_window, length_range_us, literal};
 
 use crate::compile::order::sort_key_codec;
 use crate::compile::{Compiler, NodeDescription, codec, list, row_codec};
@@ -132,7 +132,7 @@ impl Compiler<'_> {
         let Some(call) = super::call(expression) else { return Ok(None) };
         let mut arguments = self.expressions(&call.params.args, schema)?;
         let filter = call.params.filter.as_ref().map(|filter| self.expression(filter, schema)).transpose()?;
-        let expression = expression.clone().unalias_nested().data;
+        let expression = bounded_window(expression.clone().unalias_nested().data, WindowResults::Collected);
         let context = PhysicalPlanningContext::default();
         let function = create_window_expr(&expression, schema, self.session.execution_props(), &context)?;
 

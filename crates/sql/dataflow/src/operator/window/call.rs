@@ -28,6 +28,7 @@ use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, WindowExpr};
 
 use super::results::Errors;
 use super::runs::{Run, Runs};
+use crate::failure::of_a_row;
 use crate::operator::project::evaluate;
 use crate::{DataflowError, ZBatch};
 
@@ -125,7 +126,10 @@ impl Call {
             let of_run = rows.rows.slice(run.rows.start, run.rows.len());
             parts.push(match (function.evaluate(&of_run), function.as_any().downcast_ref()) {
                 (Ok(values), _) => values.slice(run.affected.start - run.rows.start, run.affected.len()),
-                (Err(_), Some(aggregate)) => self.single_frames(aggregate, run, of_run, errors)?,
+                (Err(error), Some(aggregate)) => {
+                    of_a_row(error)?;
+                    self.single_frames(aggregate, run, of_run, errors)?
+                }
                 // Any other function only picks a value, so it has failed because of a constant argument.
                 (Err(error), None) => {
                     errors.record(error, run.result_of(run.affected.start)..run.result_of(run.affected.end))?;

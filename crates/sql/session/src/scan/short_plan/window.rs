@@ -9,6 +9,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{self as logical, Expr};
 use datafusion::physical_plan::WindowExpr;
 use datafusion::physical_planner::create_window_expr;
+use daybook_query::{WindowResults, bounded_window};
 
 use super::compile::{Compiler, Wanted};
 use super::expression::{Expression, batch, evaluate_all};
@@ -43,7 +44,10 @@ impl Compiler<'_> {
         let options = partition_keys.iter().map(|_| SortOptions::new(false, false)).chain(order.iter().map(options_of));
 
         let planning = PhysicalPlanningContext::default();
-        let call = |call| create_window_expr(call, columns, self.state.execution_props(), &planning);
+        let call = |call: &Expr| {
+            let call = bounded_window(call.clone(), WindowResults::Collected);
+            create_window_expr(&call, columns, self.state.execution_props(), &planning)
+        };
         let calls = window.window_expr.iter().map(call).collect::<Result<_, _>>().map_err(|_| Refusal::Expression)?;
 
         let cost = input.cost;
