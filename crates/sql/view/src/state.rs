@@ -18,6 +18,7 @@ pub(crate) mod sink_batch_marks;
 pub(crate) mod sink_outbox;
 pub(crate) mod step;
 pub(crate) mod table;
+pub(crate) mod wide_ranges;
 
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use crate::state::index::Indexes;
 use crate::state::result::ResultRows;
 use crate::state::sink_outbox::Outbox;
 use crate::state::table::StoredTable;
+use crate::state::wide_ranges::WideRanges;
 use crate::store::row_codec::RowCodec;
 use crate::types::run_error::RunError;
 
@@ -43,6 +45,7 @@ pub(crate) struct State {
     /// Takes all rows instead of `result` if the view belongs to a sink that appends.
     pub outbox: Option<Outbox>,
     pub indexes: Indexes,
+    pub wide_ranges: WideRanges,
     /// The copy of the rows in the column cache.
     pub chunks: Arc<RelationChunks>,
     pub window: Window,
@@ -82,6 +85,7 @@ impl State {
             result: self.result.frozen(),
             outbox: None,
             indexes: self.indexes.frozen(),
+            wide_ranges: WideRanges::default(),
             chunks: self.chunks.without_chunks(self.result.count()),
             window: self.window.frozen(),
             held: HeldStore::open(&tables, &self.codec)?,

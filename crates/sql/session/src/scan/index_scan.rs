@@ -85,7 +85,7 @@ pub(crate) fn read_range(
     Ok(read_narrowest((view, at), lsn, choices.collect(), None, LOOKUP_ROWS_MAX)?.map(|found| found.rows))
 }
 
-/// Reads the choice of ranges that has the fewest rows. `None` if each has more than `rows_max`, or is not ready.
+/// Reads the choice of ranges that has the fewest rows. `None` if each has too many, or is not ready.
 pub(crate) fn read_narrowest(
     (view, at): (&ViewHandle, &ReadAt),
     lsn: Lsn,
@@ -93,7 +93,8 @@ pub(crate) fn read_narrowest(
     columns: Option<&[usize]>,
     rows_max: usize,
 ) -> Result<Option<RangeRows>, SnapshotError> {
-    let chosen = if choices.len() > 1 { view.narrowest(lsn, &choices, rows_max)? } else { Some(0) };
+    // The choices share the budget, so that finding none costs no more than one read.
+    let chosen = if choices.len() > 1 { view.narrowest(lsn, &choices, rows_max / choices.len())? } else { Some(0) };
     let Some(ranges) = chosen.and_then(|chosen| choices.get(chosen)) else { return Ok(None) };
 
     let found = view.ranges(lsn, ranges, columns, rows_max)?;

@@ -14,6 +14,7 @@
 //! published rows and indexes, so it gives up if there are too many rows, and the query scans instead.
 
 use std::cmp::Ordering;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -152,12 +153,18 @@ impl Snapshot<'_> {
         let seen = (ranges.len() > 1).then(HashSet::new);
         let mut found = Found { rows: Vec::new(), rows_max, bytes: 0, later, seen, last: None };
         for range in ranges {
-            let entries = self.listed(range).and_then(|listed| match listed {
-                Listed::OfIndex(entries) => with_rows(&self.state, entries, range.first.is_none().then_some(rows_max)),
+            let is_whole = range.first.is_none();
+            let is_wide = |id: u64| is_whole && self.state.wide_ranges.has_about(id, rows_max);
+            let Some((id, listed)) = self.listed(range).filter(|(id, _)| !is_wide(*id)) else { return Ok(None) };
+            let entries = match listed {
+                Listed::OfIndex(entries) => with_rows(&self.state, entries, is_whole.then_some(rows_max)),
                 Listed::OfKey(entries) => Some(entries),
                 Listed::WholeKeys(keys) => Some(of_whole_keys(&self.state, keys)),
-            });
-            let Some(entries) = entries else { return Ok(None) };
+            };
+            let Some(entries) = entries else {
+                self.state.wide_ranges.note(id, rows_max);
+                return Ok(None);
+            };
             if !found.read(entries, range.first).map_err(|error| self.unreadable(error))? {
                 return Ok(None);
             }
@@ -179,7 +186,10 @@ impl Snapshot<'_> {
 
     fn narrowest(&self, choices: &[Vec<KeyRange<'_>>], count_max: usize) -> Option<usize> {
         let mut unopened = choices.iter().enumerate().filter_map(|(at, ranges)| {
-            Some((at, ranges.iter().map(|range| self.listed(range)).collect::<Option<Vec<_>>>()?))
+            let (ids, ranges): (Vec<_>, Vec<_>) =
+                ranges.iter().map(|range| self.listed(range)).collect::<Option<_>>()?;
+            let id = ids.into_iter().fold(0, u64::wrapping_add);
+            (!self.state.wide_ranges.has_about(id, count_max)).then_some((at, id, ranges))
         });
 
         let mut open = Vec::new();
@@ -188,17 +198,19 @@ impl Snapshot<'_> {
                 if turn == open.len() {
                     open.extend(unopened.next());
                 }
-                let Some((at, ranges)) = open.get_mut(turn) else { break };
+                let Some((at, _, ranges)) = open.get_mut(turn) else { break };
                 if !skip_entries(ranges, ENTRIES_PER_TURN) {
                     return Some(*at);
                 }
             }
         }
+
+        open.iter().for_each(|(_, id, _)| self.state.wide_ranges.note(*id, count_max));
         None
     }
 
-    /// `None` if the index is not complete, or cannot have the values of `range`.
-    fn listed<'s>(&'s self, range: &KeyRange<'s>) -> Option<Listed<'s>> {
+    /// A hash of `range`, and its entries. `None` if the index is not complete, or cannot have the values of `range`.
+    fn listed<'s>(&'s self, range: &KeyRange<'s>) -> Option<(u64, Listed<'s>)> {
         let published = &*self.state;
         let StoredRelation { key, schema, is_table, .. } = &**self.relation;
         let is_key = key.as_deref().is_some_and(|key| range.key.has_columns(key));
@@ -212,16 +224,19 @@ impl Snapshot<'_> {
             self.relation.requests.ask_for_checkpoint();
         }
 
+        let index = published.indexes.prefix_of(range.key).filter(|_| !is_key);
+        let id = BuildHasherDefault::<DefaultHasher>::new().hash_one((index, &parts));
         let parts = parts.into_iter().flatten();
         let is_descending = range.first.is_some_and(|first| first.is_descending);
         // There are three ways to read: a secondary index, lookups of whole keys, or ranges of the relation's own key.
-        if let Some(index) = published.indexes.prefix_of(range.key).filter(|_| !is_key) {
-            Some(Listed::OfIndex(Box::new(parts.flat_map(move |part| of_index(published, index, part, is_descending)))))
-        } else if is_lookup {
-            Some(Listed::WholeKeys(parts.collect()))
-        } else {
-            Some(Listed::OfKey(of_key(published, parts.collect(), is_descending)))
-        }
+        let listed = match index {
+            Some(index) => {
+                Listed::OfIndex(Box::new(parts.flat_map(move |part| of_index(published, index, part, is_descending))))
+            }
+            None if is_lookup => Listed::WholeKeys(parts.collect()),
+            None => Listed::OfKey(of_key(published, parts.collect(), is_descending)),
+        };
+        Some((id, listed))
     }
 }
 

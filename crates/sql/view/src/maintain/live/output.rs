@@ -105,6 +105,7 @@ impl<'a> LiveOutput<'a> {
                 .then(|| Outbox::open(tables, meta, codec.schema(), context.definition.sorts_by_cause))
                 .transpose()?,
             indexes: Indexes::open(tables, &codec)?,
+            wide_ranges: Default::default(),
             chunks: Arc::clone(&chunks),
             window,
             held,
@@ -470,6 +471,7 @@ impl<'a> LiveOutput<'a> {
         published.is_exact = false;
         published.chunks.set_between_parts(false);
         published.result.apply(&changes.rows, &changes.batch.weights)?;
+        published.wide_ranges.note_changes(changes.batch.len());
         published.chunks.apply(&changes.rows, &changes.batch.weights);
         published.indexes.update((&published.result, &*self.codec), &changes.batch.rows, &changes.rows, None)?;
         Ok(guard)

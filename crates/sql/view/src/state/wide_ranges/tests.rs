@@ -1,0 +1,16 @@
+use super::*;
+
+#[test]
+fn a_range_is_counted_again_when_a_quarter_of_it_can_have_changed() {
+    let mut ranges = WideRanges::default();
+    ranges.note(1, 4000);
+    ranges.note(2, 100);
+    assert!(ranges.has_about(1, 4000));
+    assert!(!ranges.has_about(1, 16_000));
+    assert!(!ranges.has_about(2, 100));
+
+    ranges.note_changes(999);
+    assert!(ranges.has_about(1, 4000));
+    ranges.note_changes(1);
+    assert!(!ranges.has_about(1, 4000));
+}
