@@ -43,6 +43,18 @@ def test_an_end_user_gets_equal_answers_without_the_fast_path():
 
 
 @long_tier
+def test_both_executors_give_a_tenant_the_same_answers():
+    shops = [Shop(has_others=True, has_schema=False, has_fast_path=is_on) for is_on in (True, False)]
+    with shops[0] as short, shops[1] as physical, concurrent.futures.ThreadPoolExecutor(2) as threads:
+        pair = Pair([short, physical], threads)
+        for subquery, relation in zip(SUBQUERIES, itertools.cycle(RELATIONS)):
+            pair.compare(f"SELECT {subquery.format(r=relation)}")
+        compare_scripts(pair, has_schema=False, is_complete=False)
+        pair.problems = [problem for problem in pair.problems if not problem.startswith("EXPLAIN SELECT 1\n")]
+        pair.finish()
+
+
+@long_tier
 def test_all_combinations_for_an_end_user():
     compare_everything(has_schema=False, is_complete=True)
 

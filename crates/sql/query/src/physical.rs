@@ -32,7 +32,7 @@ use crate::workarounds::barriers::AddBarriers;
 use crate::workarounds::late_projections::LateProjections;
 use crate::workarounds::range_frames::WaitForNullPeers;
 use crate::workarounds::sorted_limits::LimitsBelowProjections;
-use crate::workarounds::{nested_keys, recursive_annotations, removed_rules, union_names};
+use crate::workarounds::{nested_keys, recursive_annotations, removed_rules, subqueries_in_values, union_names};
 
 pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -49,9 +49,9 @@ pub(crate) const REPLACEMENTS: &[Replacement<PhysicalRule>] = &[
 ];
 
 pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
-    // Three workarounds for DataFusion: nested keys of sorts and windows are computed in a projection, the branches of
-    // a union get its column names, and both terms of a recursive query get the same metadata.
+    // These are workarounds for DataFusion.
     let plan = nested_keys::as_columns(optimized.clone())?.data;
+    let plan = subqueries_in_values::as_union(plan)?.data;
     let plan = union_names::restore(plan)?.data;
     let plan = recursive_annotations::align(plan)?;
 

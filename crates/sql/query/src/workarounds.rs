@@ -21,5 +21,6 @@ pub(crate) mod removed_rules;
 pub(crate) mod repeated_sort_keys;
 pub(crate) mod restricted_rules;
 pub(crate) mod sorted_limits;
+pub(crate) mod subqueries_in_values;
 pub(crate) mod union_names;
 pub(crate) mod with_queries;

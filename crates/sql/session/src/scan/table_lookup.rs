@@ -189,6 +189,12 @@ pub(crate) fn key_values(state: &dyn Session, table: &TableDefinition, filters: 
     combinations(columns.collect::<Option<_>>()?, KEYS_MAX)
 }
 
+/// Whether the filters give values for the whole primary key.
+pub(crate) fn names_keys(table: &TableDefinition, filters: &[Expr]) -> bool {
+    let has_values = |at: &usize| filters.iter().any(|filter| required(filter, &table.columns[*at]).is_some());
+    table.key_columns().is_some_and(|columns| columns.iter().all(has_values))
+}
+
 /// The constants of which `filter` requires the column to equal one. A constant can also be an array of them.
 fn required<'e>(filter: &'e Expr, column: &Column) -> Option<Vec<&'e Expr>> {
     let is_column = |mut expr: &Expr| {

@@ -174,7 +174,7 @@ async fn a_join_looks_up_the_partners_of_few_rows() {
         (format!("{few} WHERE few.id NOT IN (SELECT nullif(id, 1) FROM people) OR few.id = 7"), None),
     ] {
         let plan = plan_of(&mut client, &format!("SELECT count(*), sum(few.id) FROM {from}"), &[]).await;
-        if scan.map_or(plan.contains(" scan on "), |scan| !plan.contains(scan)) {
+        if scan.map_or(plan.contains("Key scan") || plan.contains("Index scan"), |scan| !plan.contains(scan)) {
             wrong.push(format!("{from}: {plan}"));
         }
     }

@@ -31,7 +31,7 @@ use super::{Node, Operator, Outcome, Reading, Refusal, Run};
 use crate::scan::computed::{Computed, parameter_index};
 use crate::scan::index_scan::{RangeScan, read_narrowest, stored_rows};
 use crate::scan::relations::TopicScan;
-use crate::scan::table_lookup::TableLookup;
+use crate::scan::table_lookup::{TableLookup, names_keys};
 use crate::scan::table_scan::report_omitted;
 
 /// A whole range is read instead of a prefix if it has at most this many times as many rows, because a prefix can grow.
@@ -117,6 +117,10 @@ impl Compiler<'_> {
         let cost = match costs.chain(ordered.iter().map(|range| cost_of(range, true))).min() {
             _ if key.is_some() => 1,
             None if !view.has_few_rows() => return Err(Refusal::LargeRelation),
+            // Only a physical plan looks up a key of the type `numeric`.
+            None if input.table.as_ref().is_some_and(|table| table.has_named_keys(&scan.filters)) => {
+                return Err(Refusal::Expression);
+            }
             None => view.row_count().max(ROWS_OF_RELATION_MIN),
             Some(cost) => cost,
         };
@@ -380,6 +384,12 @@ impl StoredInput {
             (Some(table), SnapshotError::NotYet { .. }) => Refusal::Behind(Box::new(table.stored.clone())),
             (_, error) => error.into(),
         }
+    }
+}
+
+impl ReadTable {
+    fn has_named_keys(&self, filters: &[Expr]) -> bool {
+        matches!(&*self.relation, Relation::Table { definition, .. } if names_keys(definition, filters))
     }
 }
 
