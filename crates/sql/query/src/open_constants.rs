@@ -4,7 +4,7 @@
 //! The value of a constant often decides the plan or a type, as in `ORDER BY 1`, `round(x, 2)` or `date_trunc('day', at)`.
 //! So only these are replaced:
 //!
-//! - In `WHERE` and `ON`, the operands of comparisons, `BETWEEN`, `IN` and `= ANY (ARRAY[…])`.
+//! - In `WHERE` and `ON`, the operands of comparisons, `BETWEEN`, `IN` and `= ANY (ARRAY[…])`, and the patterns of `LIKE`.
 //! - Within such an operand or an item of an ungrouped select list, the operands of arithmetic.
 //! - The `OFFSET` of the whole query.
 //! - The arguments of `set_config` and of the functions for advisory locks.
@@ -170,6 +170,12 @@ impl Constants<'_> {
                 self.compared(low);
                 self.compared(high);
             }
+            Expr::Like { pattern, any: false, escape_char: None, .. }
+            | Expr::ILike { pattern, any: false, escape_char: None, .. }
+                if is_text(pattern) =>
+            {
+                self.offer(pattern, ConstantPlace::ComparedText);
+            }
             // In a mixed list, the other items also decide the type of a text.
             Expr::InList { list, .. } if list.iter().all(is_text) => {
                 list.iter_mut().for_each(|item| self.compared(item))
@@ -265,6 +271,10 @@ fn compared_pairs(part: &logical::Expr) -> Vec<(&logical::Expr, &logical::Expr)>
             vec![(left, right), (right, left)]
         }
         logical::Expr::Between(range) => vec![(&range.expr, &range.low), (&range.expr, &range.high)],
+        logical::Expr::Like(own) => vec![(&own.expr, &own.pattern)],
+        logical::Expr::ScalarFunction(call) if matches!(call.name(), "daybook_like" | "daybook_ilike") => {
+            vec![(&call.args[0], &call.args[1])]
+        }
         logical::Expr::InList(own) => own.list.iter().map(|item| (&*own.expr, item)).collect(),
         _ => Vec::new(),
     }

@@ -29,6 +29,7 @@ const SHARED: &[&str] = &[
     "SELECT name FROM customers WHERE id = ANY (ARRAY[{}, 2]) ORDER BY id DESC",
     "SELECT id FROM customers WHERE name = 'n''{}'",
     "SELECT id FROM customers WHERE doc ->> 'tag' IN ('t{}', 't0') ORDER BY id",
+    "SELECT id FROM customers WHERE name LIKE 'n''{}%' OR name ILIKE '%N_1{}' ORDER BY id",
     "SELECT id FROM customers WHERE id = '{}'",
     "SELECT id FROM customers WHERE token = 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A1{}'",
     "SELECT id FROM customers WHERE token = 'A0EEBC999C0B4EF8BB6D6BB9BD380A1{}'::uuid AND joined < now()",

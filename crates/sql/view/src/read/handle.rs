@@ -185,10 +185,19 @@ impl ViewHandle {
         rows.project(columns.to_vec()).collect::<Result<_, _>>().map(Some)
     }
 
-    /// The number of rows as of exactly `at`.
+    /// The number of rows as of exactly `at`. Like a scan, it has the column cache take a large relation.
     pub fn count_at(&self, at: Lsn) -> Result<u64, SnapshotError> {
         let view = self.shared.version_at(at)?;
-        let count = Snapshot::at(&view, at)?.count()?;
+        let snapshot = Snapshot::at(&view, at)?;
+        let count = snapshot.count()?;
+        let chunks = (!has_few_rows(&snapshot.state, count)).then(|| Arc::clone(&snapshot.state.chunks));
+        drop(snapshot);
+
+        if let Some(chunks) = chunks
+            && let Some(set) = chunks.cache_files(&view)
+        {
+            chunks.note_scan(&view, &set);
+        }
         self.needed.check(&view, at, None).map(|()| count)
     }
 

@@ -36,6 +36,8 @@ use crate::scan::table_scan::report_omitted;
 
 /// A whole range is read instead of a prefix if it has at most this many times as many rows, because a prefix can grow.
 const ROWS_PER_PREFIX_ROW: usize = 2;
+/// So is a range of this many rows, which costs about as much as one failed prefix.
+const NARROW_ROWS: usize = 64;
 /// Each read of a range decodes all rows that the transaction has written to the table.
 const WRITTEN_ROWS_MAX: usize = 1024;
 
@@ -299,7 +301,7 @@ impl Read {
 
         match ordered.map(|range| (range.first, range)) {
             Some((Some(first), range)) => {
-                let rows_max = (first.count * ROWS_PER_PREFIX_ROW).min(run.rows_left);
+                let rows_max = (first.count * ROWS_PER_PREFIX_ROW).max(NARROW_ROWS).min(run.rows_left);
                 let narrower = if choices.is_empty() { None } else { view.narrowest(lsn, &choices, rows_max)? };
                 if let Some(found) = read(vec![narrower.map_or_else(|| vec![range], |at| choices.swap_remove(at))])? {
                     return Ok(Some(found));
