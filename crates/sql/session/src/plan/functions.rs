@@ -476,10 +476,13 @@ fn relation(array: &ArrayRef, names: &SessionNames, must: bool) -> Result<ArrayR
         }
         // As in PostgreSQL, a name such as `page-views` needs no quotes here.
         let parts = daybook_text::parse_name(text).ok();
-        let name = parts.as_ref().map_or(text, |parts| &parts.name);
-        let schema = parts.as_ref().and_then(|parts| parts.schema.as_deref());
-        let is_in = |own: &str| schema.map_or_else(|| path.is_visible(own, name), |schema| schema == own);
-        let found = relations.iter().find(|relation| relation.name == name && is_in(&relation.schema_name));
+        let unquoted = parts.map(|parts| Vec::from_iter(parts.schema.into_iter().chain([parts.name])).join("."));
+        let unquoted = unquoted.as_deref().unwrap_or(text);
+        let found = relations.iter().find(|relation| match unquoted.strip_suffix(&*relation.name) {
+            Some("") => path.is_visible(&relation.schema_name, unquoted),
+            prefix => prefix.and_then(|prefix| prefix.strip_suffix('.')) == Some(&*relation.schema_name),
+        });
+        let name = unquoted.rsplit('.').next().unwrap_or(unquoted);
         match found.map(|relation| oids.get(relation)).or_else(|| sequences::oid_of(&names.now(), text)) {
             Some(oid) => Ok(Some(oid)),
             // No row refers to the other catalogs.
