@@ -203,8 +203,9 @@ settings! {
         connections_max: u32 = "1000" in 1 ..= 100000;
         /// How many of sql.connections_max only administrators may use.
         reserved_connections: u32 = "3" in 0 ..= 100000;
-        /// Keeps one user from taking all connections or all of sql.memory_bytes_max. Of the amount that other users are not
-        /// using, one user may take this percentage. It does not apply to administrators or a node without users.
+        /// Keeps one user from taking all connections, all of sql.memory_bytes_max, or all disk space and open files for views.
+        /// Of the amount that other users are not using, one user may take this percentage. It does not apply to
+        /// administrators or a node without users.
         user_share_percent: u32 = "75" in 1 ..= 100;
         /// Maximum running statements and open cursors of one user, unless its role has a limit. See docs/reference/sql/limits.md.
         statements_per_user_max: u32 = "100" in 1 ..= 100000;

@@ -259,6 +259,11 @@ impl Tables {
         journal_bytes + self.version().runs.iter().map(|run| run.disk_bytes()).sum::<u64>()
     }
 
+    /// The number of descriptors that the sorted files need.
+    pub fn open_files(&self) -> u64 {
+        self.version().runs.iter().map(|run| run.files.len() as u64).sum()
+    }
+
     fn numbered(&self, number: u16) -> KvTable {
         KvTable { tables: self.clone(), number }
     }

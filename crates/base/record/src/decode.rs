@@ -64,6 +64,27 @@ impl DecodedRecords {
         after_invalid.or_else(|| Some(self.records.last()?.offset.next()))
     }
 
+    /// Divides the records into consecutive pieces of up to `records_max`. The last piece has the invalid records, and
+    /// the first one has all of `expanded_bytes`, because the pieces share that memory.
+    pub fn into_pieces(self, records_max: usize) -> impl Iterator<Item = Self> {
+        let Self { records, mut expanded_bytes, mut invalid, batches } = self;
+        let pieces = records.len().div_ceil(records_max).max(1);
+        let mut rest = records.into_iter();
+        (0..pieces).map(move |_| {
+            let records = Vec::from_iter(rest.by_ref().take(records_max));
+            let begun = |record: &Record| batches.partition_point(|(base, _)| *base <= record.offset);
+            let first = records.first().map_or(0, begun).saturating_sub(1);
+            let is_last = rest.len() == 0;
+            let end = records.last().filter(|_| !is_last).map_or(batches.len(), begun);
+            Self {
+                batches: batches[first..end].to_vec(),
+                expanded_bytes: std::mem::take(&mut expanded_bytes),
+                invalid: invalid.take_if(|_| is_last),
+                records,
+            }
+        })
+    }
+
     fn add_records(&mut self, batch: &Bytes, is_wanted: impl Fn(Offset) -> bool) -> Result<(), BatchError> {
         let mut records = records(batch)?;
         for record in records.by_ref() {

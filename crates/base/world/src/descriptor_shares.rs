@@ -20,6 +20,8 @@ pub struct DescriptorShares {
     pub segment_files: usize,
     /// The running reads of the SQL process from its node. Its proposals have the same number again.
     pub shard_calls: usize,
+    /// The files of tables and views, in the SQL process. That has few clients, which are refused when it needs more.
+    pub stored_files: usize,
 }
 
 impl DescriptorShares {
@@ -27,6 +29,12 @@ impl DescriptorShares {
     pub fn of_process() -> Self {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).min(i32::MAX as u64) as usize;
         let reserved = (limit / 4).max(RESERVED_MIN).min(limit / 2);
-        Self { limit, clients: limit - reserved, segment_files: reserved / 4, shard_calls: reserved / 8 }
+        Self {
+            limit,
+            clients: limit - reserved,
+            segment_files: reserved / 4,
+            shard_calls: reserved / 8,
+            stored_files: limit / 2,
+        }
     }
 }

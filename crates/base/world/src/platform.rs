@@ -69,6 +69,12 @@ pub trait Platform {
         tempfile::tempfile()
     }
 
+    /// Creates a file of `bytes` in `directory`, with disk space but without a name. It uses no memory of the heap, so an
+    /// allocator can call it. The fallback creates none.
+    fn unnamed_file(&self, _directory: BorrowedFd<'_>, _bytes: u64) -> Option<File> {
+        None
+    }
+
     /// Keeps a file from [`Self::anonymous_file`] from becoming shorter. The fallback does not enforce this.
     fn forbid_shrinking(&self, _file: BorrowedFd<'_>) -> io::Result<()> {
         Ok(())

@@ -22,6 +22,7 @@ use arrow::compute::{concat_batches, filter_record_batch};
 use daybook_connector_api::sink::{Origin, RefusedRow, TargetError};
 use daybook_connector_statements::sink::SinkState;
 use daybook_handle::{Cut, ShardClient};
+use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Lsn, Offset, PartitionId, TopicId};
 use daybook_view::{RecordQuery, RecordRows};
 
@@ -40,6 +41,8 @@ struct Appends {
     shard: ShardClient,
     topic: TopicId,
     query: Option<Box<RecordQuery>>,
+    /// Set once the query has lacked the memory for more records at a time than this.
+    records_max: Option<usize>,
     /// The partition that is read next. They take turns, so that a busy one does not delay the others.
     next_partition: usize,
     /// The compactions whose losses this connection has parked.
@@ -57,7 +60,15 @@ pub(crate) async fn run(
     if let Some(query) = &query {
         writer.parking.retry_where(|parked| is_skipped_record(parked, topic, query));
     }
-    let mut sink = Appends { writer, shard, topic, query, next_partition: 0, reported_compactions: BTreeMap::new() };
+    let mut sink = Appends {
+        writer,
+        shard,
+        topic,
+        query,
+        records_max: None,
+        next_partition: 0,
+        reported_compactions: BTreeMap::new(),
+    };
 
     // The position gets an LSN only when the sink has sent everything before its cut. On a busy topic, it may never
     // reach the newest cut, so it also keeps an earlier one as its goal.
@@ -124,9 +135,14 @@ impl Appends {
             // The *column cache* has rows of the table in Parquet files, which are faster to read than records. One
             // read takes at most `rows_max` rows, because a fault repeats the whole round, and a slow target might
             // never finish a large one.
+            let records_max = self.records_max.map_or(rows_max, |max| max.min(rows_max));
             let cached = match self.query.as_mut().zip(cut.partition(partition)) {
-                Some((query, cut)) => query.cached_rows((partition, cut), next, rows_max)?,
-                None => None,
+                Some((query, cut)) => query.cached_rows((partition, cut), next, records_max),
+                None => Ok(None),
+            };
+            let Some(cached) = self.unless_divided(cached, records_max)? else {
+                passed = 0;
+                continue;
             };
             // The cache does not show which records compaction has removed. So it is used only if no unreported loss
             // can be ahead.
@@ -135,9 +151,14 @@ impl Appends {
             let (found, next, read_bytes) = match cached {
                 Some((found, next)) => (found, next, 0),
                 None => {
-                    let chunk = records::read(&self.shard, partition, next..end, rows_max)?;
+                    let chunk = records::read(&self.shard, partition, next..end, records_max)?;
+                    let found = self.rows_of(&chunk, partition, next, self.records_max.is_some());
+                    let Some(found) = self.unless_divided(found, chunk.records.records.len())? else {
+                        passed = 0;
+                        continue;
+                    };
                     self.park_loss(&chunk, partition, next, cut.lsn)?;
-                    (self.rows_of(&chunk, partition, next, false)?, chunk.next, chunk.records.expanded_bytes)
+                    (found, chunk.next, chunk.records.expanded_bytes)
                 }
             };
             for (offset, (shown, reason)) in found.failures {
@@ -159,6 +180,15 @@ impl Appends {
         let rows = concat_batches(self.writer.connection.tables[0].keys.schema(), &parts)?;
         self.writer.append(&rows, &origins, cut.lsn, false).await?;
         Ok((!parts.is_empty(), passed < ends.len()))
+    }
+
+    /// Returns `None` if the query has lacked the memory for this many `records`. Later reads then take half as many.
+    fn unless_divided<T>(&mut self, mapped: Result<T, SqlError>, records: usize) -> Result<Option<T>, Fault> {
+        if records > 1 && mapped.as_ref().is_err_and(|error| error.sqlstate == sqlstate::OUT_OF_MEMORY) {
+            self.records_max = Some(records / 2);
+            return Ok(None);
+        }
+        Ok(Some(mapped?))
     }
 
     /// Confirms the erasures in the topic. The values shown for parked rows are removed, because it is unknown which of
@@ -243,7 +273,8 @@ impl Appends {
         let partition = PartitionId { topic: self.topic, index: first.partition };
         due.retain(|origin| origin.partition == first.partition);
         let offsets = first.offset..due.last().unwrap_or(&first).offset.next();
-        let chunk = records::read(&self.shard, partition, offsets, self.writer.batch_rows_max())?;
+        let chunk =
+            records::read(&self.shard, partition, offsets, self.records_max.unwrap_or(self.writer.batch_rows_max()))?;
         let found = self.rows_of(&chunk, partition, first.offset, true)?;
 
         for origin in due.iter().filter(|origin| origin.offset < chunk.next) {
@@ -274,11 +305,12 @@ impl Appends {
         partition: PartitionId,
         from: Offset,
         is_repeated: bool,
-    ) -> Result<RecordRows, Fault> {
+    ) -> Result<RecordRows, SqlError> {
         let mut found = match &mut self.query {
             Some(query) => query.rows(&chunk.records, partition, is_repeated)?,
             None => RecordRows {
-                rows: records::to_rows(&chunk.records.records, partition.index)?,
+                rows: records::to_rows(&chunk.records.records, partition.index)
+                    .map_err(|error| SqlError::internal(error.to_string()))?,
                 offsets: chunk.records.records.iter().map(|record| record.offset).collect(),
                 failures: BTreeMap::new(),
             },

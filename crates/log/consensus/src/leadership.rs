@@ -31,6 +31,7 @@ use crate::engine::{Consensus, Status};
 use crate::message::{Body, POSITION_MAX};
 use crate::openraft_state_machine::ApplyTarget;
 use crate::options::Lane;
+use crate::own_speed::{OwnSpeed, TOO_SLOW};
 use crate::runtime;
 
 /// A leader hands over when its fsyncs have been behind the quorum's for this long.
@@ -116,8 +117,8 @@ impl<M: ApplyTarget> Consensus<M> {
         }
 
         let cause = format!(
-            "member {member} has a wrong clock, a full disk or damaged files, or cannot reach the bucket or a source; see \
-             its log, or choose another"
+            "member {member} has a wrong clock, a full disk or damaged files, is very slow, or cannot reach the bucket or a \
+             source; see its log, or choose another"
         );
         Err(ControlError::Refused { cause })
     }
@@ -171,7 +172,14 @@ impl<M: ApplyTarget> Consensus<M> {
 
     pub(crate) async fn watch_leadership(self: Arc<Self>) {
         let mut tenure = Tenure::new(Term(0));
+        let mut speed = OwnSpeed::new(Instant::now());
         while let Ok(status) = self.status() {
+            let committed = self.metrics(|metrics| metrics.local_committed.as_ref().map(lsn_of));
+            let heartbeat = self.options().heartbeat_interval;
+            let is_slow =
+                speed.check(Instant::now(), heartbeat, status.applied, committed.filter(|_| status.is_leader));
+            self.fitness.set_unfit(TOO_SLOW, is_slow && !status.is_alone);
+
             self.log.set_replicated(!status.is_alone);
             if let Some(term) = self.elected_in().filter(|_| !status.is_alone) {
                 if tenure.term != term {
@@ -184,7 +192,7 @@ impl<M: ApplyTarget> Consensus<M> {
                     let _ = self.raft.trigger().heartbeat().await;
                 }
             }
-            sleep(self.options().heartbeat_interval).await;
+            sleep(heartbeat).await;
         }
     }
 

@@ -13,7 +13,7 @@
 //! - `log_store.rs`, `entry_cache.rs`, `openraft_state_machine.rs`, `gate.rs`: the paths to the WAL and to apply.
 //! - `message.rs`, `network.rs`, `peers.rs`, `receive.rs`: messages between members.
 //! - `election.rs`, `leadership.rs`: elections, resigning and handing over.
-//! - `probe.rs`, `fitness_to_lead.rs`, `clock.rs`: members that should not lead, and wrong clocks.
+//! - `probe.rs`, `fitness_to_lead.rs`, `own_speed.rs`, `clock.rs`: members that should not lead, and wrong clocks.
 //! - `forward.rs`, `read_index.rs`: forwarding to the leader, and linearizable reads.
 //! - `change_members.rs`, `membership.rs`: adding and removing members, and their encoding.
 //! - `lost_state.rs`, `witness.rs`: a lost log or vote.
@@ -40,6 +40,7 @@ mod message;
 mod network;
 mod openraft_state_machine;
 mod options;
+mod own_speed;
 mod peers;
 mod probe;
 mod read_index;

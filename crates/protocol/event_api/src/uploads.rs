@@ -44,7 +44,10 @@ pub(crate) enum UploadRefusal {
 
 impl RequestMemory {
     pub fn of(request: &Request) -> Self {
-        let caller = request.extensions().get::<Identity>().cloned();
+        Self::of_caller(request.extensions().get().cloned())
+    }
+
+    pub fn of_caller(caller: Option<Identity>) -> Self {
         Self { upload: BUDGET.begin(caller.as_ref().map_or("", Identity::name)), caller }
     }
 

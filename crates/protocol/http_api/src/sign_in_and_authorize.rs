@@ -32,7 +32,7 @@ use base64::prelude::BASE64_STANDARD;
 use daybook_auth::{Access, Identity, Limit, Origin, Resource, SignInError};
 use daybook_handle::Outdated;
 use daybook_listen::route::{ForwardedRequest, Leader, Permission, Problem, Route, RouteTable, UserLimit, detached};
-use daybook_listen::{Callers, Remote, TrustedProxies};
+use daybook_listen::{Callers, Remote, TrustedProxies, count_unread};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
@@ -339,11 +339,13 @@ impl Admission {
 impl Site {
     async fn serve(&self, mut request: Request, caller: Identity, needs_leader: bool) -> Response {
         request.extensions_mut().insert(caller.clone());
-        match self.leader.as_deref().filter(|leader| needs_leader && leader.is_other_member()) {
+        let is_repeatable = request.method().is_safe();
+        let response = match self.leader.as_deref().filter(|leader| needs_leader && leader.is_other_member()) {
             // Boxed, so that the future of every other request stays small.
             Some(leader) => Box::pin(forward(leader, request, &caller)).await.into_response(),
             None => self.router.clone().oneshot(request).await.into_response(),
-        }
+        };
+        count_unread(caller.name(), is_repeatable, response).await
     }
 }
 

@@ -3,8 +3,11 @@
 //! It is a list of pieces, which are written to the socket in order. A piece is a buffer in memory or a range of a
 //! file, so a Fetch response can refer to the records in a segment without copying them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use daybook_handle::FileSlice;
+use daybook_listen::DescriptorPermit;
 
 /// A complete response with its length prefix.
 #[derive(Clone, Debug, Default)]
@@ -12,6 +15,9 @@ pub(crate) struct Answer {
     pub pieces: Vec<AnswerPiece>,
     /// How long the connection is not read after this response is sent.
     pub throttle_ms: u32,
+    /// Counts the files that the pieces keep open.
+    #[expect(dead_code, reason = "the permits are only held")]
+    pub descriptors: Vec<Arc<DescriptorPermit>>,
 }
 
 #[derive(Clone, Debug)]
@@ -41,6 +47,6 @@ impl AnswerPiece {
 
 impl From<Bytes> for Answer {
     fn from(bytes: Bytes) -> Self {
-        Self { pieces: vec![AnswerPiece::Memory(bytes)], throttle_ms: 0 }
+        Self { pieces: vec![AnswerPiece::Memory(bytes)], ..Self::default() }
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct FrameReader {
     /// Set at the first framing error. Earlier requests are still returned.
     broken: Option<FrameError>,
     partial: Partial,
-    /// Counts a buffer that has grown. `None` before sign-in, when frames are small.
+    /// Counts the memory of the incomplete request. `None` before sign-in, when frames are small.
     upload: Option<Upload>,
 }
 
@@ -127,11 +127,12 @@ impl FrameReader {
         self.partial.prefix_bytes > 0
     }
 
-    /// Doubles the buffer of the incomplete request if the next read might not fit.
+    /// Counts the incomplete request, and doubles its buffer if the next read might not fit.
     fn grow(&mut self) -> Result<(), UploadsFull> {
         let Partial { request, bytes: Some(bytes), .. } = &mut self.partial else { return Ok(()) };
         if request.capacity() >= (request.len() + SCRATCH_BYTES).min(*bytes) {
-            return Ok(());
+            let used = if request.capacity() > FIRST_BUFFER_BYTES { request.capacity() } else { request.len() };
+            return self.upload.as_mut().map_or(Ok(()), |upload| upload.resize(used));
         }
 
         let capacity = (2 * request.capacity()).min(*bytes);

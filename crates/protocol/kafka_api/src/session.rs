@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daybook_auth::Origin;
-use daybook_listen::{Remote, Stream, poll_sized, run_sized};
+use daybook_listen::{Remote, Stream, hold_unread, poll_sized, run_sized};
 use daybook_queues::share_group::core::ConnectionId;
 use futures::FutureExt;
 use tokio::sync::watch;
-use tokio::time::{Sleep, sleep_until};
+use tokio::time::{Sleep, sleep_until, timeout};
 use tracing::trace;
 
 use crate::advertised_addresses::Arrival;
@@ -58,6 +58,8 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 const ANSWERS_PER_WRITE_MAX: usize = 64;
 /// Decoding a produce request does not read its batches, so only a part of its size counts as work.
 const PRODUCE_BYTES_PER_PARSED: usize = 8;
+/// From then on, a response counts for its user. Until then, its records are usually in memory anyway.
+const UNREAD_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) struct Session {
     stream: Stream,
@@ -340,7 +342,17 @@ impl Session {
 
     async fn send(&mut self, pieces: &[AnswerPiece]) -> Result<(), End> {
         let bytes: usize = pieces.iter().map(AnswerPiece::bytes).sum();
-        transmit(&mut self.stream, pieces, self.broker.options.idle_timeout).await.map_err(End::Write)?;
+        {
+            let mut sending = std::pin::pin!(transmit(&mut self.stream, pieces, self.broker.options.idle_timeout));
+            if let Ok(sent) = timeout(UNREAD_AFTER, sending.as_mut()).await {
+                sent.map_err(End::Write)?;
+            } else {
+                let in_memory = pieces.iter().filter(|piece| matches!(piece, AnswerPiece::Memory(_)));
+                let user = self.sasl.identity().name();
+                let _memory = hold_unread(user, in_memory.map(AnswerPiece::bytes).sum()).map_err(End::Memory)?;
+                sending.await.map_err(End::Write)?;
+            }
+        }
         self.broker.meter.bytes_out.increment(bytes as u64);
         self.active = Instant::now();
         Ok(())

@@ -15,6 +15,7 @@
 //! - TLS, and reloading certificates: `tls.rs`, `tls/server.rs`.
 //! - Limits for clients that have not signed in or misbehave: `unauthenticated_limit.rs`, `logging_rate_limit.rs`.
 //! - The memory and the threads of large requests: `upload_budget.rs`, `counted_message.rs`, `long_work.rs`.
+//! - The memory of responses: `unread_responses.rs`.
 //! - Declaring HTTP routes, with OpenAPI, paging and problem documents: `route/`.
 
 pub mod route;
@@ -29,6 +30,7 @@ mod protocol;
 mod tls;
 mod trusted_proxies;
 mod unauthenticated_limit;
+mod unread_responses;
 mod upload_budget;
 
 pub use accept_loop::{Limits, Listener, OpenConnections};
@@ -42,4 +44,5 @@ pub use protocol::{Protocol, Task};
 pub use tls::{InvalidRule, ServerTls, TlsOptions, UserRules, write_dev_certificates};
 pub use trusted_proxies::{InvalidProxy, TrustedProxies};
 pub use unauthenticated_limit::network_of;
+pub use unread_responses::{count_unread, hold_unread};
 pub use upload_budget::{Upload, UploadBudget, UploadsFull};

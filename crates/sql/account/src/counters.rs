@@ -1,6 +1,6 @@
 //! Counts the bytes that each account (a statement, a view or a user) and the whole process hold, and checks their
-//! limits at each allocation. A statement that exceeds its limit is marked as interrupted. If it continues to grow, or
-//! the process reaches its own limit, the allocation fails or the process ends.
+//! limits at each allocation. A statement that exceeds its limit is marked as interrupted. Its large blocks then come
+//! from the disk (`overflow.rs`). If the process still reaches its own limit, the allocation fails or the process ends.
 //!
 //! The allocator calls this module, so it does not allocate. Each thread collects its changes and adds them in batches. A
 //! counter is therefore wrong by at most two batches for each running thread, and the error does not accumulate.
@@ -23,6 +23,8 @@ const ACCOUNTS_MAX: usize = 1 << 16;
 const REFUSABLE_BYTES_MIN: isize = 16 << 20;
 /// If a user exceeds its limit, work with less than the limit divided by this continues, because it is not the cause.
 const SMALL_WORK_DIVISOR: usize = 64;
+/// The bit of an id that marks a block from `overflow.rs`.
+const ON_DISK: u32 = 1 << 31;
 
 static SLOTS: [Slot; ACCOUNTS_MAX] = [const { Slot::unused() }; ACCOUNTS_MAX];
 static NEXT_ID: AtomicU32 = AtomicU32::new(1);
@@ -76,7 +78,7 @@ impl AccountId {
 
     pub fn open(owner: &Owner, user: Self, account: &Weak<Inner>) -> Self {
         let slot_of = |id: u32| &SLOTS[id as usize % ACCOUNTS_MAX];
-        let mut ids = (0..ACCOUNTS_MAX).map(|_| NEXT_ID.fetch_add(1, Relaxed)).filter(|id| *id != 0);
+        let mut ids = (0..ACCOUNTS_MAX).map(|_| NEXT_ID.fetch_add(1, Relaxed) & !ON_DISK).filter(|id| *id != 0);
         let Some(id) = ids.find(|id| slot_of(*id).id.compare_exchange(0, *id, AcqRel, Relaxed).is_ok()) else {
             return Self::NONE;
         };
@@ -108,6 +110,10 @@ impl AccountId {
     pub fn slot(self) -> Option<&'static Slot> {
         let slot = &SLOTS[self.0 as usize % ACCOUNTS_MAX];
         (self != Self::NONE && slot.id.load(Relaxed) == self.0).then_some(slot)
+    }
+
+    pub fn is_on_disk(self) -> bool {
+        self.0 & ON_DISK != 0
     }
 
     pub fn account(self) -> Option<Account> {
@@ -180,16 +186,33 @@ pub(crate) fn release(id: AccountId, bytes: isize) {
     });
 }
 
+/// Whether `bytes` more would exceed the limit of this thread's statement, or use the last eighth of the limit of the
+/// process, which is kept for small blocks.
+pub(crate) fn lacks_memory(bytes: usize) -> bool {
+    let Some(limits) = LIMITS.get() else { return false };
+    let exceeds = |slot: &Slot| slot.has_limit() && slot.held_bytes() + bytes > limits.statement_bytes_max;
+    process_bytes() + bytes > limits.process_bytes_max / 8 * 7 || current().slot().is_some_and(exceeds)
+}
+
+/// A block on the disk counts for its account, but not for the process. Returns the id to store with it.
+pub(crate) fn charge_on_disk(bytes: usize) -> AccountId {
+    let id = current();
+    if let Some(slot) = id.slot() {
+        slot.note_excess(bytes);
+        slot.add(bytes as isize);
+    }
+    AccountId(id.0 | ON_DISK)
+}
+
+pub(crate) fn release_on_disk(id: AccountId, bytes: usize) {
+    AccountId(id.0 & !ON_DISK).slot().into_iter().for_each(|slot| slot.add(-(bytes as isize)));
+}
+
 /// Changes the counters without a check.
 pub(crate) fn add(id: AccountId, bytes: isize) {
     if bytes != 0 {
         PROCESS_BYTES.fetch_add(bytes, Relaxed);
-        if let Some(slot) = id.slot() {
-            slot.bytes.fetch_add(bytes, Relaxed);
-            if let Some(user) = slot.user() {
-                user.work_bytes.fetch_add(bytes, Relaxed);
-            }
-        }
+        id.slot().into_iter().for_each(|slot| slot.add(bytes));
     }
 }
 
@@ -226,6 +249,13 @@ impl Slot {
         self.held_bytes() + self.work_bytes.load(Relaxed).max(0) as usize
     }
 
+    fn add(&self, bytes: isize) {
+        self.bytes.fetch_add(bytes, Relaxed);
+        if let Some(user) = self.user() {
+            user.work_bytes.fetch_add(bytes, Relaxed);
+        }
+    }
+
     fn note_excess_of_user(&self, requested_bytes: usize) {
         let Some(user) = self.user() else { return };
         let bytes_max = user.user_bytes_max.load(Relaxed);
@@ -235,17 +265,14 @@ impl Slot {
         }
     }
 
-    /// Marks the account if the request exceeds its own limit or that of its user, which interrupts its work. Returns
-    /// by how much it exceeds the limit of a statement. With a request of 0, it only checks the memory that is already
-    /// held.
-    fn note_excess(&self, requested_bytes: usize) -> usize {
+    /// Marks the account if the request exceeds its own limit or that of its user, which interrupts its work. With a
+    /// request of 0, it only checks the memory that is already held.
+    fn note_excess(&self, requested_bytes: usize) {
         self.note_excess_of_user(requested_bytes);
-        let Some(limits) = LIMITS.get().filter(|_| self.has_limit.load(Relaxed)) else { return 0 };
-        let excess = (self.held_bytes() + requested_bytes).saturating_sub(limits.statement_bytes_max);
-        if excess > 0 {
+        let limits = LIMITS.get().filter(|_| self.has_limit());
+        if limits.is_some_and(|limits| self.held_bytes() + requested_bytes > limits.statement_bytes_max) {
             self.has_exceeded_limit.store(true, Relaxed);
         }
-        excess
     }
 }
 
@@ -310,10 +337,7 @@ impl Drop for FlushAtExit {
 
 fn fault_of_request(id: AccountId, bytes: usize) -> Option<Fault> {
     let limits = LIMITS.get().filter(|_| !fatal::is_reporting_thread())?;
-    if id.slot().is_some_and(|slot| slot.note_excess(bytes) > limits.excess_bytes_max) {
-        return Some(Fault { cause: Cause::StatementMemory, account: id });
-    }
-
+    id.slot().into_iter().for_each(|slot| slot.note_excess(bytes));
     (process_bytes() + bytes > limits.process_bytes_max)
         .then(|| Fault { cause: Cause::ProcessMemory, account: largest_consumer(id, bytes, limits.process_bytes_max) })
 }

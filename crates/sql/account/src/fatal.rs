@@ -36,10 +36,8 @@ pub(crate) struct Fault {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cause {
-    StatementMemory,
     ProcessMemory,
     DoesNotStop,
-    ViewPlanning,
     InvalidAccess,
     Abort,
     OutsideSignal,
@@ -82,10 +80,8 @@ fn report(failed_user: &AtomicU64) {
     let Fault { cause, account } = FIRST_FAULT.wait();
 
     let cause = match cause {
-        Cause::StatementMemory => "one operation needs far more memory than sql.memory_bytes_max",
         Cause::ProcessMemory => "it needs more memory than sql.process_memory_bytes_max",
         Cause::DoesNotStop => "a cancelled computation did not stop within sql.cancelled_cpu_ms_max",
-        Cause::ViewPlanning => "the planning of a view does not finish",
         Cause::InvalidAccess => "a stack overflow or an invalid memory access",
         Cause::Abort => "a thread has aborted",
         Cause::OutsideSignal => "another process has sent it a fatal signal",

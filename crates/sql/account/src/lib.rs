@@ -10,6 +10,7 @@
 //! - `account`: the account of one statement or view, and its interruption.
 //! - `user`, `allowance`: what all work of one user uses together.
 //! - `allocator`, `counters`: how memory is counted.
+//! - `overflow`: how one operation can exceed the memory without ending the process.
 //! - `threads`: which account each thread works for.
 //! - `monitor`: the thread that notices timeouts, disconnects and a shortage of memory.
 //! - `quiet`: how that thread and others sleep while there is no work.
@@ -25,6 +26,7 @@ mod allowance;
 mod counters;
 mod fatal;
 mod monitor;
+mod overflow;
 mod quiet;
 mod step_memory;
 mod system;
@@ -42,6 +44,7 @@ use std::time::Duration;
 
 pub use account::{Account, Interruption, Owner, for_all_users, inherit};
 pub use allocator::CountingAllocator;
+pub use overflow::{allocate_on_disk, allow_overflow};
 pub use quiet::wait_while_quiet;
 pub use step_memory::{reserve_for_step, run_step};
 pub use temporary_files::{TemporaryFile, TemporaryFiles};
@@ -56,12 +59,10 @@ static LIMITS: OnceLock<ProcessLimits> = OnceLock::new();
 pub struct ProcessLimits {
     /// A statement that holds more is interrupted.
     pub statement_bytes_max: usize,
-    /// A statement that exceeds its limit by more than this ends the process.
-    pub excess_bytes_max: usize,
     pub process_bytes_max: usize,
     /// The processor time that one thread may use for interrupted work. A busy machine does not increase it.
     pub interrupted_cpu_max: Duration,
-    /// The processor time for planning a defined view, during which no other view can start.
+    /// The processor time for planning a defined view, during which no other view can start. It is then interrupted.
     pub view_planning_cpu_max: Duration,
     /// The workers of the multi-threaded runtime that [`Account::poll`] may occupy. Must be fewer than all.
     pub busy_workers_max: usize,

@@ -114,14 +114,20 @@ fn check_client(call: &mut Call) {
 }
 
 fn check_cpu(call: &mut Call, clock: Option<CpuClock>, limits: &ProcessLimits) {
-    let (cause, cpu_max) = match call.account.0.owner {
-        Owner::View { is_planning: true, .. } => (Cause::ViewPlanning, limits.view_planning_cpu_max),
-        _ if call.account.interruption().is_some() => (Cause::DoesNotStop, limits.interrupted_cpu_max),
+    let is_interrupted = call.account.interruption().is_some();
+    let cpu_max = match call.account.0.owner {
+        _ if is_interrupted => limits.interrupted_cpu_max,
+        Owner::View { is_planning: true, .. } => limits.view_planning_cpu_max,
         _ => return,
     };
 
     let Some(now) = clock.and_then(CpuClock::read) else { return };
-    if now.saturating_sub(*call.cpu_start.get_or_insert(now)) > cpu_max {
-        fatal::end_process(Fault { cause, account: call.account.0.id });
+    if now.saturating_sub(*call.cpu_start.get_or_insert(now)) <= cpu_max {
+        return;
     }
+    if is_interrupted {
+        fatal::end_process(Fault { cause: Cause::DoesNotStop, account: call.account.0.id });
+    }
+    call.cpu_start = None;
+    call.account.interrupt(Interruption::Timeout);
 }

@@ -20,7 +20,6 @@ const MIB: usize = 1 << 20;
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const LIMITS: ProcessLimits = ProcessLimits {
     statement_bytes_max: 40 * MIB,
-    excess_bytes_max: 20 * MIB,
     process_bytes_max: 100 * MIB,
     interrupted_cpu_max: Duration::from_millis(100),
     view_planning_cpu_max: Duration::from_millis(100),
@@ -95,7 +94,7 @@ fn a_caller_that_can_handle_a_failed_allocation_keeps_its_memory() {
     succeeds(|| {
         let account = statement();
         let mut kept = account.run(|| vec![7u8; MIB]);
-        account.run(|| kept.try_reserve(80 * MIB)).unwrap_err();
+        account.run(|| kept.try_reserve(120 * MIB)).unwrap_err();
         assert_eq!((account.bytes() / MIB, kept[MIB - 1]), (1, 7));
     });
 }
@@ -153,8 +152,23 @@ fn interrupted_work_that_continues_to_compute_ends_the_process() {
 }
 
 #[test]
-fn a_statement_far_above_its_limit_ends_the_process() {
-    ends(0, "sql.memory_bytes_max; caused by a statement", || drop(statement().run(|| allocate(61))));
+fn blocks_beyond_the_limits_are_on_the_disk_and_interrupt_only_their_statement() {
+    succeeds(|| {
+        crate::allow_overflow(&std::env::temp_dir()).unwrap();
+        let [large, other] = [statement(), statement()];
+        let mut grown = large.run(|| vec![7u8; MIB]);
+        large.run(|| grown.resize(110 * MIB, 8));
+        let many = large.run(|| allocate(200));
+        let _kept = other.run(|| allocate(4));
+
+        assert_eq!((large.interruption(), other.interruption()), (Some(Interruption::StatementMemory), None));
+        assert!(large.bytes() >= 310 * MIB && counters::process_bytes() < 10 * MIB);
+        grown.truncate(MIB + 1);
+        large.run(|| grown.shrink_to_fit());
+        assert_eq!(grown[MIB - 1..], [7, 8]);
+        drop((grown, many));
+        assert_eq!(large.bytes(), 0);
+    });
 }
 
 #[test]
@@ -179,8 +193,13 @@ fn a_view_is_blamed_for_a_failed_allocation() {
 }
 
 #[test]
-fn a_view_is_blamed_for_planning_that_does_not_finish() {
-    ends(7, "planning", || Account::open(Owner::View { id: 7, name: "v".to_owned(), is_planning: true }).run(compute));
+fn long_planning_of_a_view_is_interrupted_and_blamed_if_it_continues() {
+    let planning = || Account::open(Owner::View { id: 7, name: "v".to_owned(), is_planning: true });
+    ends(7, "did not stop", || {
+        let account = planning();
+        assert_eq!(account.run(|| until_interrupted(&account)), Interruption::Timeout);
+        planning().run(compute);
+    });
 }
 
 #[test]

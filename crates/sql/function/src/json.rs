@@ -127,7 +127,12 @@ impl From<Json<'_>> for Datum {
 
 pub(super) fn parse(text: &str) -> Answer<Json<'_>> {
     Json::parse(text).ok_or_else(|| {
-        SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("invalid input syntax for type json: {text:.80}"))
+        let message = format!("invalid input syntax for type json: {text:.80}");
+        let error = SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message);
+        match text.matches(['[', '{']).count() > JSON_NESTING_MAX {
+            true => error.with_hint(format!("check its syntax, and that it has at most {JSON_NESTING_MAX} levels")),
+            false => error,
+        }
     })
 }
 

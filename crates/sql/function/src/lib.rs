@@ -9,6 +9,7 @@
 //!
 //! - Adding a function: one for times, JSON or strings is a row in a table of signatures, see `overloads`. Others use
 //!   `builder`. `work_limit` limits the work of one call, and `large_constants` the copies of its constants.
+//!   `value_sizes` measures such copies.
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
 //! - Strings: `text`, `strings`, `lengths` and `regexp`. Hashes of names: `lock_keys`.
 //! - Numbers: `numeric` with `small_numerics`, `numbers`, and `checked` for overflow.
@@ -65,6 +66,7 @@ mod to_char_number;
 mod to_timestamp;
 mod tumble_hop;
 mod user_aggregates;
+mod value_sizes;
 mod work_limit;
 
 use datafusion::execution::FunctionRegistry;
@@ -108,6 +110,7 @@ pub use text::{AS_VARCHAR, texts, to_text};
 pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
 pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan, fold_of_window};
+pub use value_sizes::{copied_bytes, repeated_bytes_max};
 
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {

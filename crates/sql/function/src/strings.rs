@@ -131,7 +131,7 @@ fn formatted(row: &Row<'_>) -> Answer {
             _ => return Err(invalid("unrecognized type specifier")),
         };
         let spaces = (width.unsigned_abs() as usize).saturating_sub(part.chars().count());
-        if text.len() + spaces > FORMATTED_BYTES_MAX {
+        if text.len() + part.len() + spaces > FORMATTED_BYTES_MAX {
             return Err(SqlError::new(
                 sqlstate::PROGRAM_LIMIT_EXCEEDED,
                 format!("format returns at most {FORMATTED_BYTES_MAX} bytes"),

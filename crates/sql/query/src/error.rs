@@ -160,6 +160,10 @@ fn from_arrow(error: &ArrowError) -> SqlError {
         ArrowError::InvalidArgumentError(message) if message.contains("too large to store in a Decimal") => {
             SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, strip(message))
         }
+        ArrowError::OffsetOverflowError(_) => {
+            SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the values of one column exceed 2 GiB in a batch of rows")
+                .with_hint("select only the parts of the large values that you need")
+        }
         ArrowError::MemoryError(message) => SqlError::new(sqlstate::OUT_OF_MEMORY, strip(message)),
         ArrowError::IoError(_, cause) if cause.kind() == ErrorKind::StorageFull => disk_full(cause),
         ArrowError::NotYetImplemented(message) => SqlError::unsupported(strip(message)),

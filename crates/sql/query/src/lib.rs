@@ -90,8 +90,8 @@ pub use context::{Extras, QueryContext, QueryPlans, finish_view_plan, result_col
 pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall, SubqueryForm};
 pub use daybook_function::{
     FOLD_INPUT, Fold, NOW_FUNCTIONS, SESSION_END, SESSION_START, VERSION, WindowResults, adds_time_zone,
-    bound_constants, bounded_window, bytea_of_text, fold_of_window, jsonb_field, large_constant_bytes, move_to_utc,
-    piece_rows, uuid_field,
+    bound_constants, bounded_window, bytea_of_text, copied_bytes, fold_of_window, jsonb_field, large_constant_bytes,
+    move_to_utc, piece_rows, uuid_field,
 };
 pub use daybook_text::SqlError;
 pub use daybook_value::PG_TYPE_KEY;

@@ -296,6 +296,8 @@ impl Typing {
     /// similar texts, and `expressions` for numbers and calls. `lists::hidden` protects an `IN` list from a wrong
     /// optimization.
     fn part(&self, mut part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
+        crate::check_interruption().map_err(daybook_function::external)?;
+        repeated::check_nested_choices(&part)?;
         parameters::infer(&mut part, schema)?;
         let mut part = varchar::resolve(part, schema)?;
         if collation::is_clause(&part) {

@@ -23,6 +23,7 @@
 //! views to keep their states of LSN 100 readable, waits for the first one, and reads both at 100.
 
 pub(crate) mod choose_read_lsn;
+mod copied_values;
 pub(crate) mod earlier_lsn;
 pub(crate) mod incomplete_inputs;
 pub(crate) mod index_join;

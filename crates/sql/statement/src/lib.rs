@@ -32,6 +32,7 @@ mod role_limit;
 mod setting;
 mod shape;
 mod show;
+mod size_limits;
 mod source;
 mod subscribe;
 mod table;
@@ -68,6 +69,7 @@ pub use role_limit::limit_text;
 pub use setting::SettingStatement;
 pub use shape::{Constant, Shape, ShapedQuery};
 pub use show::{Show, Shown};
+pub use size_limits::check_column_count;
 pub use source::TableOfSource;
 pub use subscribe::Subscribe;
 pub use table::{Like, NewTable, TableElement, TableForm, TableLike, TableOfQuery};
@@ -180,6 +182,7 @@ impl Statement {
                     format!("the query text has more than {STATEMENTS_MAX} statements"),
                 ));
             }
+            size_limits::check(part)?;
             statements.push(Self::of(text, part, source_kinds)?);
         }
         if statements.is_empty() {

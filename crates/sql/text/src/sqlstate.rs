@@ -77,6 +77,7 @@ pub const SERIALIZATION_FAILURE: &str = "40001";
 
 pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub const SYNTAX_ERROR: &str = "42601";
+pub const NAME_TOO_LONG: &str = "42622";
 pub const DUPLICATE_COLUMN: &str = "42701";
 pub const AMBIGUOUS_COLUMN: &str = "42702";
 pub const UNDEFINED_COLUMN: &str = "42703";

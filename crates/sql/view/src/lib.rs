@@ -112,7 +112,7 @@ pub use types::definition::ViewDefinition;
 pub use types::error::{SnapshotError, SubscriptionError, ViewsError};
 pub use types::invalid_and_late_records::{RejectedRecord, RejectedSummary};
 pub use types::options::{OtherMembers, ViewOptions};
-pub use types::owner_check::{OwnerCheck, OwnerVerdict};
+pub use types::owner_check::{LimitedOwner, OwnerCheck, OwnerVerdict};
 pub use types::retain_option::Retain;
 pub use types::status::{ViewState, ViewStatus};
 

@@ -85,6 +85,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
     daybook_account::enforce(process_limits(&settings, &start), failed_view, failed_user)?;
+    daybook_account::allow_overflow(&settings.data)?;
 
     // Scans in this process yield to the node's fsyncs. They read only the column cache, which exists to be read again,
     // so no limit makes them evict its pages from the page cache.
@@ -306,8 +307,6 @@ fn process_limits(settings: &Settings, start: &Start) -> ProcessLimits {
     let interrupted_cpu_max = Duration::from_millis(settings.sql.cancelled_cpu_ms_max);
     ProcessLimits {
         statement_bytes_max: statement_bytes.min(process_bytes_max / 3 * 2),
-        // Each thread of an interrupted statement finishes its batch.
-        excess_bytes_max: statement_bytes.max(options.query_threads.max(4) * 256 * MIB),
         process_bytes_max,
         interrupted_cpu_max,
         view_planning_cpu_max: 4 * interrupted_cpu_max,
@@ -352,6 +351,7 @@ fn view_options(settings: &Settings, process_bytes_max: u64) -> ViewOptions {
         steps_behind_max: sql.view_steps_behind_max as usize,
         checkpoint_interval: Duration::from_millis(sql.view_checkpoint_interval_ms),
         held_bytes_max: sql.held_changes_bytes_max.0 as usize,
+        user_share_percent: sql.user_share_percent.into(),
         block_cache: daybook_kv::BlockCache::new(block_bytes),
         ..ViewOptions::default()
     }

@@ -77,3 +77,18 @@ fn a_lookup_by_time_ends_at_the_first_batch_that_claims_the_time() {
     assert_eq!(offset_for_timestamp(&invalid, TimestampMs(7), Offset(0)), start);
     assert_eq!(latest_record(&invalid), start);
 }
+
+#[test]
+fn pieces_have_each_record_once_with_its_batch() {
+    let mut whole = decode(&empty_records(Compression::None, 5, 0)).unwrap();
+    whole.batches = vec![(Offset(10), None), (Offset(11), None), (Offset(14), None)];
+    whole.invalid =
+        Some(super::InvalidRecords { offsets: Offset(15)..Offset(17), timestamp: TimestampMs(5), reason: "x".into() });
+    let bytes = whole.expanded_bytes;
+
+    let described = whole.into_pieces(2).map(|piece| {
+        let bases = Vec::from_iter(piece.batches.iter().map(|(base, _)| base.0));
+        (piece.count(), piece.next_offset().unwrap().0, bases, piece.expanded_bytes)
+    });
+    assert_eq!(Vec::from_iter(described), [(2, 12, vec![10, 11], bytes), (2, 14, vec![11], 0), (3, 17, vec![14], 0)]);
+}

@@ -33,6 +33,12 @@ impl Platform for Linux {
         Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes)?)
     }
 
+    fn unnamed_file(&self, directory: BorrowedFd<'_>, bytes: u64) -> Option<File> {
+        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::openat(directory, c".", flags, Mode::RUSR | Mode::WUSR).ok()?);
+        self.allocate(&file, bytes).is_ok().then_some(file)
+    }
+
     fn evict(&self, file: &File, range: Range<u64>) {
         if let Some(bytes) = NonZero::new(range.end - range.start) {
             let _ = rustix::fs::fadvise(file, range.start, Some(bytes), Advice::DontNeed);

@@ -32,10 +32,12 @@ use crate::proto::event_store::client::streams::batch_append_resp::success::{Cur
 use crate::proto::event_store::client::streams::batch_append_resp::{self, Success};
 use crate::proto::event_store::client::streams::{BatchAppendReq, BatchAppendResp, batch_append_req};
 use crate::proto::google::rpc;
+use crate::uploads::RequestMemory;
 
 pub(super) fn answers(
     store: EventStore,
     options: Options,
+    memory: RequestMemory,
     requests: Streaming<BatchAppendReq>,
 ) -> BoxStream<'static, Result<BatchAppendResp, Status>> {
     let shutdown = options.shutdown.clone();
@@ -44,6 +46,7 @@ pub(super) fn answers(
             store,
             options,
             answers,
+            memory,
             open: HashMap::new(),
             open_bytes: 0,
             running: FuturesUnordered::new(),
@@ -69,6 +72,8 @@ struct Batch {
     store: EventStore,
     options: Options,
     answers: Answers<BatchAppendResp>,
+    /// Counts the open and the running appends.
+    memory: RequestMemory,
     open: HashMap<Uuid, Open>,
     open_bytes: usize,
     running: FuturesUnordered<Running>,
@@ -79,6 +84,8 @@ impl Batch {
     async fn run(mut self, mut requests: Streaming<BatchAppendReq>) -> Result<(), End> {
         let mut reading = true;
         while reading || !self.running.is_empty() {
+            // This never adds to what `take` has reserved, so it cannot fail.
+            let _ = self.memory.resize(self.open_bytes + self.running_bytes);
             let room =
                 self.running.len() < BATCH_APPENDS_IN_FLIGHT_MAX && self.running_bytes < self.options.append_bytes_max;
             let deadline = self.open.values().map(|open| open.deadline).min();
@@ -131,6 +138,9 @@ impl Batch {
                 };
                 return Ok(self.answers.send(open.error_answer(error)).await?);
             }
+        }
+        if let Err(refusal) = self.memory.resize(self.open_bytes + self.running_bytes + open.proposed.bytes()) {
+            return Ok(self.answers.send(open.error_answer(status::of_refusal(refusal))).await?);
         }
         if is_final {
             return self.start(open).await;

@@ -70,6 +70,7 @@ impl Streams for Service {
         request: Request<Streaming<BatchAppendReq>>,
     ) -> Result<Response<Self::BatchAppendStream>, Status> {
         let store = store_for(&self.store, request.extensions());
-        Ok(Response::new(batch_append::answers(store, self.options.clone(), request.into_inner())))
+        let memory = crate::uploads::RequestMemory::of_caller(request.extensions().get().cloned());
+        Ok(Response::new(batch_append::answers(store, self.options.clone(), memory, request.into_inner())))
     }
 }

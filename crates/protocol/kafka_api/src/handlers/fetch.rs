@@ -78,6 +78,7 @@ pub(super) async fn answer(
         });
     }
 
+    let descriptors = gathered.iter_mut().flat_map(|gathered| std::mem::take(&mut gathered.descriptors)).collect();
     let found: Vec<Found> = gathered.iter().map(PartitionReadResult::found).collect();
     let new_id = || rand::random_range(1..=i32::MAX);
     Ok(match broker.fetch_sessions.finish(&fetching, &found, broker.monotonic_ms(), new_id) {
@@ -86,7 +87,10 @@ pub(super) async fn answer(
             let reported = partitions.iter().zip(gathered).zip(&reply.reported).filter(|(_, reported)| **reported);
             let reported =
                 reported.map(|((partition, gathered), _)| ReportedPartition { at: &partition.0, gathered }).collect();
-            encode(broker, &caller.arrival, version, correlation_id, reply.session_id, reported)
+            Answer {
+                descriptors,
+                ..encode(broker, &caller.arrival, version, correlation_id, reply.session_id, reported)
+            }
         }
         Err(error) => encode_error(version, correlation_id, error),
     })

@@ -24,7 +24,7 @@ pub(crate) struct Deletions(pub Sorted);
 impl Deletions {
     pub fn push(&mut self, change: &KeyedChange, key: &[u8]) -> Result<(), StateError> {
         let row = [&time_prefix(change.offset), key].concat();
-        self.0.put(&change.partition.to_be_bytes(), &row, 1, &time_prefix(change.time_ms))
+        self.0.append(&change.partition.to_be_bytes(), &row, &time_prefix(change.time_ms))
     }
 
     /// Adds a deletion of `key` that has left the queue without being forgotten. That happens if it hides a row of the

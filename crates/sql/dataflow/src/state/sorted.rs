@@ -27,6 +27,8 @@ pub(crate) struct Sorted {
     pages: Cache<Page>,
     /// A buffer for the cache key of a page.
     page_key: Vec<u8>,
+    /// The cache key of the last leaf of the key that [`Self::append`] has changed. Any other change clears it.
+    last_leaf: Vec<u8>,
     /// The keys and rows whose count became negative in this step.
     negative_rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -49,7 +51,7 @@ enum Repair {
 
 impl Sorted {
     pub fn new(pages: Cache<Page>) -> Self {
-        Self { pages, page_key: Vec::new(), negative_rows: Vec::new() }
+        Self { pages, page_key: Vec::new(), last_leaf: Vec::new(), negative_rows: Vec::new() }
     }
 
     /// Adds to the number of copies of a row.
@@ -70,6 +72,23 @@ impl Sorted {
     /// Replaces the weight and the value of a row. Weight zero removes it.
     pub fn put(&mut self, key: &[u8], row: &[u8], weight: i64, value: &[u8]) -> Result<(), StateError> {
         self.change(key, row, |leaf| leaf.set(row, |_| weight, Some(value)))
+    }
+
+    /// Like [`Self::put`] with the weight 1, and faster if the row follows all others of its key.
+    pub fn append(&mut self, key: &[u8], row: &[u8], value: &[u8]) -> Result<(), StateError> {
+        let is_known = self.last_leaf.split_last_chunk::<{ size_of::<PageId>() }>().is_some_and(|(own, _)| own == key);
+        if is_known && self.pages.update(&self.last_leaf, |leaf| leaf.try_append(row, value))? {
+            return Ok(());
+        }
+
+        self.put(key, row, 1, value)?;
+        let mut page = self.page(key, ROOT)?;
+        while page.is_branch() {
+            let child = page.child(page.len() - 1);
+            page = self.page(key, child)?;
+        }
+        self.last_leaf.clone_from(&self.page_key);
+        Ok(())
     }
 
     /// Calls `read` if the row exists.
@@ -298,6 +317,7 @@ impl Sorted {
     }
 
     fn update<R>(&mut self, key: &[u8], id: PageId, change: impl FnOnce(&mut Page) -> R) -> Result<R, StateError> {
+        self.last_leaf.clear();
         self.locate(key, id);
         self.pages.update(&self.page_key, change)
     }

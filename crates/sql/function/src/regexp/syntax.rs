@@ -165,7 +165,8 @@ impl<'a> Syntax<'a> {
         loop {
             self.skip_comments();
             if depth > DEPTH_MAX || self.repetitions + self.groups + self.atoms.len() > REPETITIONS_MAX {
-                return Err(invalid("regular expression is too complex"));
+                let limits = format!("{DEPTH_MAX} levels, or {REPETITIONS_MAX} groups, classes and repetitions");
+                return Err(invalid(&format!("regular expression is too complex; it has more than {limits}")));
             } else if self.eat("|") {
                 hidden.extend(self.closed.drain(outer..));
                 branches.push(Node::Sequence(std::mem::take(&mut items)));

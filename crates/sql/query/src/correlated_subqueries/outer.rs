@@ -172,6 +172,11 @@ impl Outer {
 
     /// The result of `plan` for each outer row: the outer columns, then the plan's columns.
     pub fn with(&self, plan: &LogicalPlan) -> Result<LogicalPlan> {
+        let joined = self.with_node(plan)?;
+        size::check(&joined).map(|()| joined)
+    }
+
+    fn with_node(&self, plan: &LogicalPlan) -> Result<LogicalPlan> {
         if !self.is_meant_by(plan) {
             return match plan {
                 LogicalPlan::EmptyRelation(nothing) if nothing.produce_one_row => Ok(self.rows.clone()),

@@ -7,12 +7,13 @@ use datafusion::logical_expr::LogicalPlan;
 use daybook_function::external;
 use daybook_text::sqlstate;
 
-use crate::SqlError;
+use crate::{SqlError, check_interruption};
 
 const NODES_MAX: usize = 4000;
 
-/// Fails with SQLSTATE 54001 if `plan` is too large. Each copy of a node counts.
+/// Fails with SQLSTATE 54001 if `plan` is too large. Each copy of a node counts. It also notices an interruption.
 pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
+    check_interruption().map_err(external)?;
     let mut nodes = 0;
     let counted = plan.apply_with_subqueries(|_| {
         nodes += 1;

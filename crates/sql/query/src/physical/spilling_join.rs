@@ -85,8 +85,8 @@ struct Task {
 /// The left input after it has been read.
 #[derive(Clone)]
 enum Built {
-    /// A copy of the join that has these rows.
-    InMemory(Plan),
+    /// A copy of the join that has these rows, and the most rows in one of its batches.
+    InMemory(Plan, usize),
     OnDisk(Vec<Bucket>),
 }
 
@@ -142,24 +142,26 @@ impl Task {
             return self.split(piece.into_rows().chain(rows).boxed(), JoinSide::Left, 0).await.map(Built::OnDisk);
         }
 
+        let rows_max = piece.batch_rows_max();
         let inputs = vec![
             InputExec::once(Arc::clone(left.properties()), piece.into_rows()),
-            InputExec::in_context(Arc::clone(right), Arc::clone(&self.context)),
+            InputExec::in_context(Arc::clone(right), Arc::clone(&self.context), rows_max),
         ];
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
-        Arc::clone(&self.join.plan).replace_children(inputs, options)?.reset_state().map(Built::InMemory)
+        let join = Arc::clone(&self.join.plan).replace_children(inputs, options)?.reset_state()?;
+        Ok(Built::InMemory(join, rows_max))
     }
 
     async fn probe(self, build: Build) -> Result<Rows> {
         match build.await.map_err(DataFusionError::Shared)? {
-            Built::InMemory(join) => self.run(&join, self.partition),
+            Built::InMemory(join, rows_max) => self.run(&join, self.partition, rows_max),
             Built::OnDisk(left) => self.join_on_disk(left),
         }
     }
 
     /// Executes a copy of the join, whose left input is known to fit in memory.
-    fn run(&self, join: &Plan, partition: usize) -> Result<Rows> {
-        let rows = join.execute(partition, memory::for_join(&self.context, self.join.largest_scan))?;
+    fn run(&self, join: &Plan, partition: usize, rows_max: usize) -> Result<Rows> {
+        let rows = join.execute(partition, memory::for_join(&self.context, self.join.largest_scan, rows_max))?;
         for metric in join.metrics().unwrap_or_default().iter().filter(|own| own.partition() == Some(partition)) {
             self.join.metrics.register(Arc::clone(metric));
         }

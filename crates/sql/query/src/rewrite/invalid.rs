@@ -235,6 +235,13 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
             "count(*) must be used to call a parameterless aggregate function",
         ));
     }
+    // DataFusion's function allocates as many centroids as its last argument asks for.
+    let values = 2 + usize::from(name.ends_with("_with_weight"));
+    if name.starts_with("approx_percentile_cont") && list.args.len() + function.within_group.len() > values {
+        return Err(
+            SqlError::unsupported("the number of centroids cannot be chosen").with_hint("omit the last argument")
+        );
+    }
     if name == "row" && list.args.is_empty() {
         return Err(SqlError::unsupported("a row must have at least one column"));
     }

@@ -8,6 +8,9 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, LogicalPlan, Subquery};
+use daybook_function::external;
+
+use crate::check_interruption;
 
 type Transform<'a, T> = &'a mut dyn FnMut(T) -> Result<Transformed<T>>;
 
@@ -48,6 +51,7 @@ pub(crate) fn rewrite(
     change: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
 ) -> Result<LogicalPlan> {
     let rewritten = transform_plan(plan, &mut |node| {
+        check_interruption().map_err(external)?;
         let mut schema = merge_schema(&node.inputs());
         if let LogicalPlan::TableScan(scan) = &node {
             schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);

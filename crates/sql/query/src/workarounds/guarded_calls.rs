@@ -15,16 +15,16 @@ use std::cell::Cell;
 
 use datafusion::arrow::datatypes::DECIMAL128_MAX_PRECISION;
 use datafusion::arrow::error::ArrowError;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_binary};
 use datafusion::logical_expr::{Expr, ExprSchemable, Operator, case, lit};
-use daybook_function::CAPTURED_INPUT;
+use daybook_function::{CAPTURED_INPUT, external};
 use daybook_value::{Comparison, NUMERIC};
 
 use crate::walk::node_rule::{NodeRule, rewrite_matching};
 use crate::walk::plan::on_expr;
-use crate::{ClockComparison, TimeCondition};
+use crate::{ClockComparison, TimeCondition, check_interruption};
 
 /// None of these fails if its first argument is NULL.
 const FALLIBLE: &[&str] = &[
@@ -76,6 +76,8 @@ const FALLIBLE: &[&str] = &[
 /// Conditions are copied into every call, so their number and size are limited.
 const GUARDS_MAX: usize = 16;
 const GUARD_PARTS_MAX: usize = 200;
+/// For all calls of one expression together.
+const ALL_GUARDS_MAX: usize = 1024;
 
 /// Must run after filters are merged, and before common subexpressions are moved out of their conditions.
 pub(crate) const GUARDED_CALLS: NodeRule = NodeRule("guarded_calls", |node| {
@@ -85,7 +87,7 @@ pub(crate) const GUARDED_CALLS: NodeRule = NodeRule("guarded_calls", |node| {
         if has(&expr, &divides_constant_by_zero) {
             return Err(ArrowError::DivideByZero.into());
         }
-        guard(expr, &[], &schema)
+        guard_all(expr, &schema)
     })
 });
 
@@ -96,14 +98,27 @@ pub fn needs_guard(expr: &Expr, schema: &DFSchema) -> bool {
 
 /// Applies the rule to one expression, which was changed after its plan was optimized.
 pub fn with_guards(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    Ok(guard(expr, &[], schema)?.data)
+    Ok(guard_all(expr, schema)?.data)
+}
+
+fn guard_all(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    check_interruption().map_err(external)?;
+    let mut calls = 0;
+    expr.apply(|part| {
+        calls += usize::from(is_fallible(part, schema));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    match GUARDS_MAX.min(ALL_GUARDS_MAX / calls.max(1)) {
+        0 => Ok(Transformed::no(expr)),
+        guards_max => guard(expr, &[], guards_max, schema),
+    }
 }
 
 /// The value of `expr` matters only in rows for which all of `outer` are true.
 ///
 /// Returns `expr` with a `CASE` around the first argument of each call that can fail. The guards of a call are `outer`,
 /// and the conditions that each enclosing `AND`, `OR` or `FILTER` adds.
-fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn guard(expr: Expr, outer: &[Expr], guards_max: usize, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let can_fail = |expr: &Expr| needs_guard(expr, schema);
     if !can_fail(&expr) {
         return Ok(Transformed::no(expr));
@@ -113,13 +128,15 @@ fn guard(expr: Expr, outer: &[Expr], schema: &DFSchema) -> Result<Transformed<Ex
     conditions(&expr)
         .into_iter()
         .filter(|condition| !can_fail(condition))
-        .for_each(|condition| add(&mut guards, condition));
+        .for_each(|condition| add(&mut guards, guards_max, condition));
     let op = if let Expr::BinaryExpr(binary) = &expr { Some(binary.op) } else { None };
     let guarded = expr.map_children(on_expr(&mut |child| {
-        let child = guard(child, &guards, schema)?;
+        let child = guard(child, &guards, guards_max, schema)?;
         // Once it is guarded itself, an operand that can fail guards those after it.
         if let Some(op @ (Operator::And | Operator::Or)) = op {
-            split_binary(&child.data, op).into_iter().for_each(|operand| add(&mut guards, undecided(operand, op)));
+            split_binary(&child.data, op)
+                .into_iter()
+                .for_each(|operand| add(&mut guards, guards_max, undecided(operand, op)));
         }
         Ok(child)
     }))?;
@@ -159,10 +176,10 @@ fn is_guard(expr: &Expr) -> bool {
         && matches!(&case.when_then_expr[..], [(when, _)] if **when == lit(true))
 }
 
-fn add(guards: &mut Vec<Expr>, condition: Expr) {
+fn add(guards: &mut Vec<Expr>, guards_max: usize, condition: Expr) {
     let parts = Cell::new(0);
     let is_unfit = |part: &Expr| parts.replace(parts.get() + 1) > GUARD_PARTS_MAX || cannot_be_copied(part);
-    if guards.len() < GUARDS_MAX && !guards.contains(&condition) && !has(&condition, &is_unfit) {
+    if guards.len() < guards_max && !guards.contains(&condition) && !has(&condition, &is_unfit) {
         guards.push(condition);
     }
 }

@@ -6,13 +6,16 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{JoinType, NullEquality, Result};
-use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, SkipType};
+use datafusion::logical_expr::{Expr, ExprSchemable, FetchType, LogicalPlan, Projection, SkipType};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use crate::optimize::Rule;
 use crate::walk::plan::has_node;
+
+/// A condition gets a copy of a computed column for each reference, and so can double below each subquery in `FROM`.
+const COPIED_PARTS_MAX: usize = 10_000;
 
 /// Applies `rule` except to the plans for which `skips` is true.
 pub(crate) fn unless(skips: fn(&LogicalPlan) -> bool, rule: Rule) -> Rule {
@@ -112,8 +115,26 @@ pub(crate) fn must_stay_above(plan: &LogicalPlan) -> bool {
         LogicalPlan::Aggregate(_) if crate::time::clock::is_in(&filter.predicate) => true,
         LogicalPlan::Aggregate(aggregate) => matches!(aggregate.group_expr[..], [] | [Expr::GroupingSet(_)]),
         LogicalPlan::Extension(_) => true,
+        LogicalPlan::Projection(projection) => copied_parts(&filter.predicate, projection) > COPIED_PARTS_MAX,
         input => must_stay_above(input),
     }
+}
+
+/// By how many subexpressions `condition` grows if it is moved below `projection`.
+fn copied_parts(condition: &Expr, projection: &Projection) -> usize {
+    let of_column = |(column, references)| {
+        let mut parts = 0;
+        let value = projection.schema.maybe_index_of_column(column).map(|at| &projection.expr[at]);
+        // The visitor never fails.
+        let _ = value.map(|value| {
+            value.apply(|part| {
+                parts += usize::from(!matches!(part, Expr::Alias(_)));
+                Ok(TreeNodeRecursion::Continue)
+            })
+        });
+        references * parts.saturating_sub(1)
+    };
+    condition.column_refs_counts().into_iter().map(of_column).sum()
 }
 
 /// For `single_distinct_aggregation_to_group_by`. A sum beside a DISTINCT aggregate would be computed as a sum of sums,
@@ -150,6 +171,7 @@ impl OptimizerRule for Restricted {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        crate::check_interruption().map_err(daybook_function::external)?;
         if (self.skips)(&plan) { Ok(Transformed::no(plan)) } else { self.rule.rewrite(plan, config) }
     }
 }

@@ -33,7 +33,7 @@ use daybook_connector_statements::sink::SinkInput;
 use daybook_handle::{Definition, DefinitionId, DefinitionKind, Definitions};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, SqlCatalog, UNCOMMITTED, shown_kind};
-use daybook_view::{OwnerCheck, OwnerVerdict};
+use daybook_view::{LimitedOwner, OwnerCheck, OwnerVerdict};
 use parking_lot::Mutex;
 
 use crate::authorize::privileges::{Basis, INSUFFICIENT_PRIVILEGE, Privileges};
@@ -91,6 +91,14 @@ impl OwnerCheck for OwnerRights {
         let verdict = verdict.unwrap_or_else(|| OwnerVerdict::Stopped(with_remedy(&loss, definition)));
         answers.verdicts.lock().insert(id, verdict.clone());
         verdict
+    }
+
+    fn limited_owner(&self, id: DefinitionId) -> LimitedOwner {
+        let shared = self.shared.upgrade()?;
+        let answers = self.answers(&shared);
+        let definition = answers.by_id(id)?;
+        let owner = definition.owner.as_deref()?;
+        (!shared.access.owner_of(definition).is_administrator()).then(|| owner.into())
     }
 }
 

@@ -194,6 +194,7 @@ pub(super) async fn planned_for_client(
     let given = types_of(parameters);
     wait_for_query(session, kind, query, &given).await?;
     let planned = plan_query(session, kind, query, &given)?;
+    daybook_statement::check_column_count(planned.schema.fields().len())?;
     if !session.transaction.is_implicit || query.as_of.is_some() {
         return Ok(planned);
     }

@@ -4,8 +4,8 @@
 //! Dropping the query would not be enough. A task of DataFusion can process many batches before it returns to the
 //! runtime, and can be dropped only then.
 //!
-//! An operator can copy its constants for each row. If they are large, it gets smaller batches, so that it reaches a check
-//! before it has used too much memory. So does `unnest`, which copies a row for each element.
+//! An operator that could copy many bytes gets its input in smaller pieces, so that it reaches a check before it has used
+//! too much memory. `copied_values.rs` decides that for expressions, and `unnest_pieces.rs` for `unnest`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,9 +17,10 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
-use daybook_query::{SqlError, check_interruption, large_constant_bytes, piece_rows, to_sql_error};
+use daybook_query::{SqlError, check_interruption, to_sql_error};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use super::copied_values::CopiedValues;
 use super::unnest_pieces::UnnestedLists;
 
 const NAME: &str = "InterruptibleExec";
@@ -29,16 +30,15 @@ type Plan = Arc<dyn ExecutionPlan>;
 #[derive(Debug)]
 struct InterruptibleExec {
     operator: Plan,
-    /// Set if the operator has large constants. It limits the batches that the operator makes itself, as a join does.
+    /// See [`CopiedValues::own_rows_max`].
     own_rows_max: Option<usize>,
-    /// Set if the next operator needs smaller batches.
+    /// Set if the next operator can need smaller batches.
     pieces: Option<Pieces>,
 }
 
 #[derive(Clone, Debug)]
 enum Pieces {
-    /// The next operator has large constants.
-    Rows(usize),
+    Copied(Arc<CopiedValues>),
     Unnested(UnnestedLists),
 }
 
@@ -57,14 +57,10 @@ pub(crate) fn without_checks(text: &str) -> String {
 }
 
 fn with_checks(plan: Plan, pieces: Option<Pieces>) -> Result<Plan> {
-    let mut constant_bytes = 0;
-    plan.apply_expressions(&mut |expression| {
-        constant_bytes += large_constant_bytes(expression);
-        Ok(TreeNodeRecursion::Continue)
-    })?;
-
-    let own_rows_max = piece_rows(constant_bytes);
-    let of_input = UnnestedLists::of(&plan).map(Pieces::Unnested).or(own_rows_max.map(Pieces::Rows));
+    let copied = CopiedValues::of(&plan)?;
+    let own_rows_max = copied.own_rows_max();
+    let copied = (!copied.is_empty()).then(|| Pieces::Copied(Arc::new(copied)));
+    let of_input = UnnestedLists::of(&plan).map(Pieces::Unnested).or(copied);
     let operator = plan.map_children(|input| with_checks(input, of_input.clone()).map(Transformed::yes))?.data;
     Ok(Arc::new(InterruptibleExec { operator, own_rows_max, pieces }))
 }
@@ -82,18 +78,24 @@ fn with_batch_rows(context: &TaskContext, rows: usize) -> Arc<TaskContext> {
     ))
 }
 
-fn in_pieces<P: Iterator<Item = Result<RecordBatch>> + Send + 'static>(
-    rows: SendableRecordBatchStream,
-    divide: impl Fn(RecordBatch) -> P + Send + 'static,
-) -> SendableRecordBatchStream {
-    let schema = rows.schema();
-    let pieces = rows.map_ok(move |batch| stream::iter(divide(batch)));
-    Box::pin(RecordBatchStreamAdapter::new(schema, pieces.try_flatten()))
-}
-
-fn slices(batch: RecordBatch, rows_max: usize) -> impl Iterator<Item = Result<RecordBatch>> {
-    let count = batch.num_rows();
-    (0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start))))
+impl Pieces {
+    /// Batches that together give the same rows as `rows`, in the same order.
+    fn of(self, rows: RecordBatch) -> impl Iterator<Item = Result<RecordBatch>> {
+        let mut ahead = vec![rows];
+        std::iter::from_fn(move || {
+            loop {
+                let rows = ahead.pop()?;
+                let halves = match &self {
+                    Self::Copied(values) => values.halves(&rows),
+                    Self::Unnested(lists) => lists.halves(&rows),
+                };
+                match halves {
+                    Ok(Some([first, second])) => ahead.extend([second, first]),
+                    other => return Some(other.map(|_| rows)),
+                }
+            }
+        })
+    }
 }
 
 impl DisplayAs for InterruptibleExec {
@@ -130,11 +132,11 @@ impl ExecutionPlan for InterruptibleExec {
         let smaller = self.own_rows_max.filter(|rows| *rows < context.session_config().batch_size());
         let context = smaller.map(|rows| with_batch_rows(&context, rows)).unwrap_or(context);
         let mut rows = self.operator.execute(partition, context)?;
-        rows = match self.pieces.clone() {
-            Some(Pieces::Rows(rows_max)) => in_pieces(rows, move |batch| slices(batch, rows_max)),
-            Some(Pieces::Unnested(lists)) => in_pieces(rows, move |batch| lists.clone().pieces(batch)),
-            None => rows,
-        };
+        if let Some(pieces) = self.pieces.clone() {
+            let schema = rows.schema();
+            let divided = rows.map_ok(move |batch| stream::iter(pieces.clone().of(batch)));
+            rows = Box::pin(RecordBatchStreamAdapter::new(schema, divided.try_flatten()));
+        }
 
         let check = |batch| check_interruption().map_err(|error| DataFusionError::External(Box::new(error))).and(batch);
         Ok(Box::pin(RecordBatchStreamAdapter::new(rows.schema(), rows.map(check))))

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, RecordBatch};
+use datafusion::arrow::array::{Array, AsArray, ListArray, RecordBatch};
 use datafusion::arrow::buffer::OffsetBuffer;
 use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::UnnestExec;
-use daybook_query::piece_rows;
+use daybook_query::{copied_bytes, piece_rows};
 
 /// The columns whose lists an operator unnests.
 #[derive(Clone, Debug)]
@@ -23,26 +23,12 @@ impl UnnestedLists {
         Some(Self(lists.iter().map(|list| list.index_in_input_schema).collect()))
     }
 
-    /// Batches that together give the same rows as `rows`, in the same order.
-    pub fn pieces(self, rows: RecordBatch) -> impl Iterator<Item = Result<RecordBatch>> {
-        let mut ahead = vec![rows];
-        std::iter::from_fn(move || {
-            loop {
-                let rows = ahead.pop()?;
-                match self.halves(&rows) {
-                    Ok(Some([first, second])) => ahead.extend([second, first]),
-                    other => return Some(other.map(|_| rows)),
-                }
-            }
-        })
-    }
-
     /// `None` if `rows` is small enough, or cannot be divided.
-    fn halves(&self, rows: &RecordBatch) -> Result<Option<[RecordBatch; 2]>> {
+    pub fn halves(&self, rows: &RecordBatch) -> Result<Option<[RecordBatch; 2]>> {
         let lists = self.0.iter().map(|at| rows.column(*at).as_list_opt::<i32>()).collect::<Option<Vec<_>>>();
         let longest = lists.iter().flatten().flat_map(|lists| lists.offsets().lengths()).max().unwrap_or(0);
         let repeated = rows.columns().iter().enumerate().filter(|(at, _)| !self.0.contains(at));
-        let repeated_bytes = repeated.map(|(_, values)| value_bytes(values)).sum::<Result<usize>>()?;
+        let repeated_bytes = repeated.map(|(_, values)| copied_bytes(values)).sum();
         if piece_rows(repeated_bytes).is_none_or(|copies_max| longest <= copies_max) {
             return Ok(None);
         }
@@ -68,15 +54,4 @@ impl UnnestedLists {
         }
         Ok(RecordBatch::try_new(rows.schema(), columns)?)
     }
-}
-
-/// The size of a copy. A slice of lists still refers to all elements, so only its own are counted.
-fn value_bytes(values: &ArrayRef) -> Result<usize> {
-    if let Some(fields) = values.as_struct_opt() {
-        return fields.columns().iter().map(value_bytes).sum();
-    }
-    let Some(lists) = values.as_list_opt::<i32>() else { return Ok(values.to_data().get_slice_memory_size()?) };
-
-    let [start, end] = [0, lists.len()].map(|row| lists.value_offsets()[row] as usize);
-    value_bytes(&lists.values().slice(start, end - start))
 }

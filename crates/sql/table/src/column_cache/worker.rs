@@ -20,6 +20,9 @@ use crate::column_cache::{CacheError, CachedRelation, ChunkSet};
 
 /// How often the free space of the disk and the existence of relations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The statement whose scan has requested a chunk is still running, and needs the processor and the disk. If it changes
+/// the rows, the chunk would also be outdated at once.
+const REQUEST_DELAY: Duration = Duration::from_millis(500);
 /// Lowers the priority of the thread, to about a tenth of the share that the other threads of the process get.
 const NICE_INCREMENT: i32 = 10;
 /// The stack of the thread. It is large because decoding a nested value is recursive.
@@ -76,7 +79,8 @@ impl Worker {
         let mut queue = self.queue.lock();
 
         // The set keeps its turn.
-        let due = queue.jobs.get(&relation).map_or_else(Instant::now, |earlier| earlier.due.min(Instant::now()));
+        let due = Instant::now() + REQUEST_DELAY;
+        let due = queue.jobs.get(&relation).map_or(due, |earlier| earlier.due.min(due));
         let _earlier = queue.jobs.insert(relation, Job { set, work, due });
         drop(queue);
         self.changed.notify_one();

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use daybook_dataflow::DataflowError;
 use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_types::Lsn;
@@ -22,6 +22,8 @@ use crate::error::RelationError;
 
 const TABLE: &str = "former keys";
 const FORMAT_VERSION: u8 = 1;
+/// The added keys share buffers of this size.
+const BUFFER_BYTES: usize = 1024;
 
 /// The key of a record, and the primary key of the row that it has made.
 #[derive(Clone, Debug, Codec)]
@@ -40,6 +42,7 @@ pub(super) struct FormerKeys {
     /// The list of the next checkpoint.
     added: Vec<FormerKey>,
     added_bytes: usize,
+    buffer: BytesMut,
 }
 
 impl FormerKeys {
@@ -50,20 +53,25 @@ impl FormerKeys {
             let (key, _) = entry.map_err(DataflowError::State)?;
             lsns.insert(Lsn(u64::from_be_bytes(*key.first_chunk().ok_or(DataflowError::Malformed)?)));
         }
-        Ok(Self { table, lsns, changed: BTreeMap::new(), added: Vec::new(), added_bytes: 0 })
+        Ok(Self { table, lsns, changed: BTreeMap::new(), added: Vec::new(), added_bytes: 0, buffer: BytesMut::new() })
     }
 
     pub fn add(&mut self, record_key: &[u8], primary_key: &[u8]) {
         self.added_bytes += size_of::<FormerKey>() + record_key.len() + primary_key.len();
-        self.added.push(FormerKey {
-            record_key: Bytes::copy_from_slice(record_key),
-            primary_key: Bytes::copy_from_slice(primary_key),
+        let [record_key, primary_key] = [record_key, primary_key].map(|key| {
+            if self.buffer.capacity() < key.len() {
+                self.buffer = BytesMut::with_capacity(BUFFER_BYTES.max(key.len()));
+            }
+            self.buffer.extend_from_slice(key);
+            self.buffer.split().freeze()
         });
+        self.added.push(FormerKey { record_key, primary_key });
     }
 
     /// Removes and returns the keys that were added since the last checkpoint.
     pub fn take_added(&mut self) -> Vec<FormerKey> {
         self.added_bytes = 0;
+        self.buffer = BytesMut::new();
         std::mem::take(&mut self.added)
     }
 

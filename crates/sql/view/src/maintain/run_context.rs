@@ -23,6 +23,7 @@ use crate::resources::blocking_wait::park_on;
 use crate::resources::disk_budget::Disk;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryShare;
+use crate::resources::storage_ledger::StorageEntry;
 use crate::resources::wake_ups::WakeUps;
 use crate::switch::Switches;
 use crate::types::definition::ViewDefinition;
@@ -50,6 +51,7 @@ pub(crate) struct RunContext {
     pub dir: PathBuf,
     pub options: ViewOptions,
     pub memory: MemoryShare,
+    pub storage: StorageEntry,
     pub wake_ups: Arc<WakeUps>,
     pub switches: Arc<Switches>,
     /// No step should end before this LSN, because compaction has made the input at an earlier LSN unreadable, a column

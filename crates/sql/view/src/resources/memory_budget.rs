@@ -6,6 +6,9 @@
 //! of 100 MB and relations of 10, 80 and 90 MB, the two large ones may keep 45 MB each. Each relation evicts its own
 //! state, after a checkpoint and about once a second.
 //!
+//! The limit is divided in this way twice: among the owners, and then among the relations of each. So a user gets no
+//! more memory by creating more views.
+//!
 //! A *step* is one atomic update of a relation. The steps with much input that are running share up to a quarter of the
 //! limit for their buffers, which the state then cannot use.
 
@@ -14,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+
+use crate::types::owner_check::LimitedOwner;
 
 /// The limits for the buffers of one step. With less, it would be published after every few rows.
 const STEP_BYTES_MIN: usize = 1024 * 1024;
@@ -27,7 +32,7 @@ pub(crate) struct MemoryBudget {
 
 #[derive(Default)]
 struct Usage {
-    by_share: HashMap<u64, usize>,
+    by_share: HashMap<u64, (LimitedOwner, usize)>,
     total: usize,
     shares_made: u64,
 }
@@ -66,26 +71,26 @@ impl MemoryShare {
     pub fn claim(&self, bytes: usize) -> usize {
         let bytes_max = self.budget.state_bytes_max();
         let mut usage = self.budget.usage.lock();
-        let before = usage.by_share.insert(self.number, bytes).unwrap_or(0);
+        let before = std::mem::replace(&mut usage.by_share.entry(self.number).or_default().1, bytes);
         usage.total = usage.total - before + bytes;
         if let Some(free) = bytes_max.checked_sub(usage.total) {
             return bytes + free;
         }
 
-        let mut sizes: Vec<_> = usage.by_share.values().copied().collect();
-        drop(usage);
-        sizes.sort_unstable();
-
-        let mut rest = bytes_max;
-        let mut sharing = sizes.len();
-        for size in sizes {
-            if size > rest / sharing {
-                break;
-            }
-            rest -= size;
-            sharing -= 1;
+        let owner = &usage.by_share[&self.number].0;
+        let mut by_owner = HashMap::<&LimitedOwner, usize>::new();
+        let mut of_owner = Vec::new();
+        for (other, size) in usage.by_share.values() {
+            *by_owner.entry(other).or_default() += size;
+            of_owner.extend((other == owner).then_some(*size));
         }
-        rest / sharing
+        let by_owner = by_owner.into_values().collect();
+        drop(usage);
+        equal_share(of_owner, equal_share(by_owner, bytes_max))
+    }
+
+    pub fn set_owner(&self, owner: LimitedOwner) {
+        self.budget.usage.lock().by_share.entry(self.number).or_default().0 = owner;
     }
 
     /// How much the input and the changes of a step may use together now.
@@ -100,6 +105,20 @@ impl MemoryShare {
     }
 }
 
+/// The largest size at which the `sizes` fit into `bytes_max`, if the larger ones are reduced to it.
+fn equal_share(mut sizes: Vec<usize>, bytes_max: usize) -> usize {
+    sizes.sort_unstable();
+    let mut rest = bytes_max;
+    for (at, size) in sizes.iter().enumerate() {
+        let sharing = sizes.len() - at;
+        if *size > rest / sharing || sharing == 1 {
+            return rest / sharing;
+        }
+        rest -= size;
+    }
+    rest
+}
+
 impl Drop for LargeStep {
     fn drop(&mut self) {
         self.0.large_steps.fetch_sub(1, Ordering::Relaxed);
@@ -109,7 +128,7 @@ impl Drop for LargeStep {
 impl Drop for MemoryShare {
     fn drop(&mut self) {
         let mut usage = self.budget.usage.lock();
-        usage.total -= usage.by_share.remove(&self.number).unwrap_or(0);
+        usage.total -= usage.by_share.remove(&self.number).map_or(0, |(_, bytes)| bytes);
     }
 }
 

@@ -49,6 +49,7 @@ use crate::relation::StoredRelation;
 use crate::relation::links::Role;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
+use crate::resources::storage_ledger::StorageLedger;
 use crate::resources::wake_ups::WakeUps;
 use crate::set::check::Checker;
 use crate::set::erasure::ErasureWork;
@@ -89,6 +90,7 @@ struct Inner {
     pool: Pool,
     wake_ups: Arc<WakeUps>,
     memory: Arc<MemoryBudget>,
+    storage: Arc<StorageLedger>,
     running: Mutex<Set>,
     /// Held while views are planned and started. It is locked before `running`.
     following: Mutex<()>,

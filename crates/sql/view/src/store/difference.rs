@@ -6,8 +6,8 @@
 //! negative for a removal.
 //!
 //! Neither side has to be sorted or to fit in memory. The first scan of the new rows counts them by their hashes. The
-//! old rows are then checked against these counts, and a second scan finds the new rows that remain. So the memory is a
-//! hash and a count for each new row.
+//! old rows are then checked against these counts, and a second scan finds the new rows that remain. So it needs a hash and
+//! a count for each new row. If these are many, their table is in a mapped file instead of in memory.
 
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
@@ -19,6 +19,8 @@ use crate::types::run_error::{RunError, cannot_encode};
 
 const BATCH_ROWS_MAX: usize = 8192;
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// A table for this many has about 50 MB.
+const HASHES_IN_MEMORY_MAX: usize = 1 << 20;
 
 pub(crate) type RowHash = [u8; 16];
 
@@ -42,6 +44,9 @@ pub(crate) fn difference(
     let mut missing = HashMap::<RowHash, i64>::new();
     for rows in counted {
         for row in encoded(codec, &rows?)? {
+            if missing.len() == missing.capacity() && missing.len() >= HASHES_IN_MEMORY_MAX {
+                daybook_account::allocate_on_disk(|| missing.reserve(1));
+            }
             *missing.entry(hash_of(&row)).or_default() += 1;
         }
     }

@@ -16,7 +16,7 @@ use super::stored_state::StoredState;
 use crate::history::{Inherited, InheritedStore, Lineage, Subject, SwitchId};
 use crate::relation::StoredRelation;
 use crate::relation::links::REPLACED_KEPT;
-use crate::resources::disk_budget::{Disk, DiskBudget};
+use crate::resources::disk_budget::{Disk, DiskBudget, OwnerUse};
 use crate::store::checkpoint::open_tables;
 use crate::store::state_dir::{has_checkpoint, remove_dir, remove_state};
 use crate::types::options::ViewOptions;
@@ -235,7 +235,10 @@ impl Job {
         if !is_required && bytes > self.options.held_bytes_max {
             return Err(RunError::Blocked("the difference exceeds sql.held_changes_bytes_max".to_owned()));
         }
-        while budget.admit(Disk { dir: &self.dir, options: &self.options }, bytes as u64, 0).is_err() {
+        while budget
+            .admit(Disk { dir: &self.dir, options: &self.options }, OwnerUse::default(), bytes as u64, 0)
+            .is_err()
+        {
             if !is_required {
                 return Err(RunError::Blocked("the disk has no room for the difference".to_owned()));
             }

@@ -48,6 +48,8 @@ pub struct ViewOptions {
     pub table_retain: Retain,
     /// The changes that the views and sinks of one relation can hold on disk, beyond its history.
     pub held_bytes_max: usize,
+    /// What the views of one user may take of the disk space and the open files that all others leave.
+    pub user_share_percent: u64,
     /// The latest rejected records that are kept for each view.
     pub rejected_max: usize,
     /// The pause before retrying a temporary failure. It is ten times longer if an operator must act.
@@ -81,6 +83,7 @@ impl Default for ViewOptions {
             retain: Retain::default(),
             table_retain: Retain { bytes: 16 * 1024 * 1024, ..Retain::default() },
             held_bytes_max: 1024 * 1024 * 1024,
+            user_share_percent: 75,
             rejected_max: 1000,
             retry_pause: Duration::from_secs(1),
             watermark_interval: Duration::from_secs(1),

@@ -15,11 +15,17 @@ use daybook_connector_statements::sink::SinkTableName;
 use daybook_handle::ShardClient;
 use parking_lot::RwLock;
 
+/// All relations without one count together, and have no limit except the totals.
+pub type LimitedOwner = Option<Arc<str>>;
+
 /// Knows the rights of owners.
 pub trait OwnerCheck: Send + Sync {
     /// Decides whether the owner of a definition may still run it. The answer holds for all rows that were read before
     /// the call. It is cheap while rights and definitions are unchanged.
     fn verdict(&self, definition: DefinitionId) -> OwnerVerdict;
+
+    /// The user against whose share of memory, disk and files a definition counts. `None` for an administrator.
+    fn limited_owner(&self, definition: DefinitionId) -> LimitedOwner;
 }
 
 /// Whether the rows of a definition may leave it.
@@ -42,6 +48,11 @@ pub(crate) struct OwnerCheckSlot(RwLock<Option<Weak<dyn OwnerCheck>>>);
 impl OwnerCheckSlot {
     pub fn set(&self, check: Weak<dyn OwnerCheck>) {
         *self.0.write() = Some(check);
+    }
+
+    pub fn limited_owner(&self, definition: DefinitionId) -> LimitedOwner {
+        let check = self.0.read().as_ref().and_then(Weak::upgrade);
+        check?.limited_owner(definition)
     }
 
     pub fn verdict(&self, definition: DefinitionId, shard: &ShardClient) -> OwnerVerdict {

@@ -20,6 +20,7 @@ use crate::proto::event_store::client::{
     Unknown, WrongExpectedVersion,
 };
 use crate::proto::google::rpc::{Code, Status};
+use crate::uploads::UploadRefusal;
 
 pub(super) fn of_append(error: &AppendError) -> Status {
     match error {
@@ -49,6 +50,13 @@ pub(super) fn of_append(error: &AppendError) -> Status {
         | AppendError::Indexing { .. }
         | AppendError::Unchecked { .. }
         | AppendError::Propose(_) => unknown(&error.to_string()),
+    }
+}
+
+pub(super) fn of_refusal(refusal: UploadRefusal) -> Status {
+    match refusal {
+        UploadRefusal::Denied(denied) => of_append(&denied.into()),
+        UploadRefusal::Full(full) => Status { code: Code::ResourceExhausted.into(), ..unknown(&full.to_string()) },
     }
 }
 

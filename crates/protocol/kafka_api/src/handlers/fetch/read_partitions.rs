@@ -19,6 +19,7 @@ use std::time::Instant;
 use daybook_auth::Operation;
 use daybook_catalog::Catalog;
 use daybook_handle::{FileSlice, Isolation, Piece, ReadError, ShardHandle};
+use daybook_listen::{Callers, DescriptorPermit};
 use daybook_types::{Offset, PartitionId, ProducerId};
 use daybook_world::{read_ahead, scan_step};
 use tokio::sync::oneshot;
@@ -49,6 +50,8 @@ pub(super) struct PartitionReadResult {
     pub log_start_offset: i64,
     pub bytes: usize,
     pub pieces: Vec<AnswerPiece>,
+    /// Counts the files that the pieces keep open.
+    pub descriptors: Vec<Arc<DescriptorPermit>>,
     /// The offset after the last of these records.
     next_offset: Offset,
     /// Whether the consumer can read further records now, which did not fit into the response.
@@ -72,6 +75,7 @@ impl PartitionReadResult {
             log_start_offset: -1,
             bytes: 0,
             pieces: Vec::new(),
+            descriptors: Vec::new(),
             next_offset: Offset(0),
             has_more: false,
             aborted: None,
@@ -253,7 +257,20 @@ fn read(
     loop {
         let bytes_left = bytes_max.saturating_sub(gathered.bytes);
         match shard.read_isolated(partition, from, bytes_left, at_least_one && gathered.bytes == 0, isolation) {
-            Ok(fetched) => {
+            Ok(mut fetched) => {
+                // A response keeps its files open until the client has read it. Its first records are sent in any case.
+                let is_first = at_least_one && gathered.bytes == 0;
+                let files = fetched.pieces.iter().filter(|piece| !is_first && matches!(piece, Piece::File(_)));
+                let permits = files.map(|_| DescriptorPermit::acquire(Callers::EndUsers).map(Arc::new));
+                match permits.collect::<Result<Vec<_>, _>>() {
+                    Ok(permits) => gathered.descriptors.extend(permits),
+                    Err(_) => {
+                        fetched.pieces.clear();
+                        fetched.bytes = 0;
+                        fetched.next_offset = from;
+                    }
+                }
+
                 gathered.high_watermark = fetched.end_offset.0;
                 gathered.last_stable_offset = fetched.stable_offset.0;
                 gathered.log_start_offset = fetched.start_offset.0;

@@ -89,6 +89,16 @@ impl Page {
         }
     }
 
+    /// Adds a row with the weight 1 to a leaf, if it follows the other rows and the page need not be split.
+    pub fn try_append(&mut self, row: &[u8], value: &[u8]) -> bool {
+        let has_room = self.bytes.len() + row.len() + value.len() <= PAGE_BYTES_MAX;
+        let is_appended = has_room && self.cells.last().is_some_and(|last| self.row(last) < row);
+        if is_appended {
+            self.insert(self.len(), row, 1, value);
+        }
+        is_appended
+    }
+
     pub fn insert(&mut self, at: usize, row: &[u8], weight: i64, value: &[u8]) {
         let start = self.start_of(at);
         let length = row.len() + value.len();

@@ -64,7 +64,13 @@ proptest! {
                 }
                 1..4 => commit(&mut sorted, &tables),
                 4 => sorted.renew_branches(b"k", &row_of(at), Some(&[other])).unwrap(),
-                5..30 => {
+                5..10 => {
+                    for number in at..at.saturating_add(other % 8) {
+                        sorted.append(b"k", &row_of(number), &[other]).unwrap();
+                        model.insert(number, (1, vec![other]));
+                    }
+                }
+                10..30 => {
                     sorted.put(b"k", &row_of(at), weight, &[other]).unwrap();
                     model.insert(at, (weight, vec![other]));
                 }

@@ -76,6 +76,9 @@ pub(super) fn parse(text: &str) -> Answer<Path> {
     let is_lax = parser.accept("lax") || !parser.accept("strict");
     match (parser.or(), parser.unsupported) {
         (Some(value), _) if parser.rest.trim_matches(is_space).is_empty() => Ok(Path { is_lax, value }),
+        _ if parser.parts > PARTS_MAX => {
+            Err(SqlError::unsupported(format!("a JSON path can have at most {PARTS_MAX} operands and steps")))
+        }
         (_, Some(what)) => Err(SqlError::unsupported(format!("{what} is not supported in a JSON path"))),
         _ => Err(SqlError::syntax(format!(
             "syntax error in the JSON path \"{text:.80}\" before \"{:.20}\"",
@@ -288,7 +291,7 @@ impl Parser<'_> {
 
     fn count(&mut self) -> Option<()> {
         self.parts += 1;
-        if self.parts > PARTS_MAX { self.refuse("this number of operands and steps") } else { Some(()) }
+        (self.parts <= PARTS_MAX).then_some(())
     }
 
     fn refuse<T>(&mut self, what: &'static str) -> Option<T> {

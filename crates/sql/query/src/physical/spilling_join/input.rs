@@ -15,6 +15,7 @@ use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
+use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use super::{Plan, Rows};
@@ -26,7 +27,7 @@ pub(super) struct InputExec {
 
 enum Source {
     Once(Mutex<Option<Rows>>),
-    Plan(Plan, Arc<TaskContext>),
+    Plan { plan: Plan, context: Arc<TaskContext>, rows_max: usize },
 }
 
 impl InputExec {
@@ -46,10 +47,25 @@ impl InputExec {
         Self::once(Arc::new(properties), rows)
     }
 
-    /// Executes `plan` in `context`, and not in that of the join, which has no memory limit.
-    pub fn in_context(plan: Plan, context: Arc<TaskContext>) -> Plan {
-        Arc::new(Self { properties: Arc::clone(plan.properties()), source: Source::Plan(plan, context) })
+    /// Executes `plan` in `context`, and not in that of the join, which has no memory limit. See [`in_slices`] for
+    /// `rows_max`.
+    pub fn in_context(plan: Plan, context: Arc<TaskContext>, rows_max: usize) -> Plan {
+        Arc::new(Self { properties: Arc::clone(plan.properties()), source: Source::Plan { plan, context, rows_max } })
     }
+}
+
+/// Divides the batches with more than `rows_max` rows. A join without keys repeats one row of its other input for a
+/// whole batch.
+pub(super) fn in_slices(rows: Rows, rows_max: usize) -> Rows {
+    let slices = rows.map_ok(move |batch| {
+        let count = batch.num_rows();
+        let slice = move |start: usize| match count <= rows_max {
+            true => Ok(batch.clone()),
+            false => Ok(batch.slice(start, rows_max.min(count - start))),
+        };
+        stream::iter((0..count).step_by(rows_max).map(slice))
+    });
+    slices.try_flatten().boxed()
 }
 
 impl fmt::Debug for InputExec {
@@ -89,13 +105,14 @@ impl ExecutionPlan for InputExec {
     }
 
     fn execute(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        match &self.source {
-            Source::Plan(plan, context) => plan.execute(partition, Arc::clone(context)),
-            Source::Once(rows) => {
-                let rows =
-                    rows.lock().take().ok_or_else(|| internal_datafusion_err!("a join reads its input twice"))?;
-                Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+        let rows = match &self.source {
+            Source::Plan { plan, context, rows_max } => {
+                in_slices(plan.execute(partition, Arc::clone(context))?.boxed(), *rows_max)
             }
-        }
+            Source::Once(rows) => {
+                rows.lock().take().ok_or_else(|| internal_datafusion_err!("a join reads its input twice"))?
+            }
+        };
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
     }
 }

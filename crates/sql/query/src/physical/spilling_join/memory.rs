@@ -14,6 +14,7 @@ use datafusion::common::utils::memory::RecordBatchMemoryCounter;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
 use datafusion::execution::runtime_env::RuntimeEnv;
+use daybook_function::repeated_bytes_max;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::Rows;
@@ -22,6 +23,9 @@ use super::Rows;
 const TABLE_BYTES_PER_ROW: usize = 48;
 /// An array that replaces a hash table has 4 bytes for each possible key, and may use a 32nd of the memory.
 const MEMORY_BYTES_PER_POSSIBLE_KEY: usize = 4 * 32;
+
+/// A batch of a join may have this much in copies of rows that are in memory.
+const REPEATED_BYTES_MAX: usize = 64 << 20;
 
 /// The first rows of a stream that fit in memory.
 pub(super) struct Piece {
@@ -53,6 +57,12 @@ impl Piece {
         Ok(Self { batches, memory, is_last: true })
     }
 
+    /// The most rows in a batch of the join, which can repeat the largest row of this piece for each of them.
+    pub fn batch_rows_max(&self) -> usize {
+        let row_bytes = |batch: &RecordBatch| batch.columns().iter().map(|values| repeated_bytes_max(values)).sum();
+        (REPEATED_BYTES_MAX / self.batches.iter().map(row_bytes).fold(1, usize::max)).max(1)
+    }
+
     /// Turns the batches into a stream. Their memory is reserved until the first batch is taken. The receiver then
     /// makes its own reservation.
     pub fn into_rows(self) -> Rows {
@@ -67,8 +77,8 @@ impl Piece {
 
 /// The context for a join of a [`Piece`]. Its memory pool refuses nothing, because the piece is known to fit. It has no
 /// functions, because a join looks up none. `largest_scan` is the estimated number of rows in the largest scan of the
-/// query, or 0.
-pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskContext> {
+/// query, or 0. `rows_max` is from [`Piece::batch_rows_max`].
+pub(super) fn for_join(context: &TaskContext, largest_scan: usize, rows_max: usize) -> Arc<TaskContext> {
     let mut runtime = RuntimeEnv::clone(&context.runtime_env());
     runtime.memory_pool = Arc::new(Granting(Arc::clone(context.memory_pool())));
 
@@ -78,6 +88,10 @@ pub(super) fn for_join(context: &TaskContext, largest_scan: usize) -> Arc<TaskCo
     let range_max = largest_scan.saturating_mul(2).min(memory_bytes_max(context) / MEMORY_BYTES_PER_POSSIBLE_KEY);
     if range_max > config.options().execution.perfect_hash_join_small_build_threshold {
         config.options_mut().execution.perfect_hash_join_small_build_threshold = range_max;
+    }
+
+    if rows_max < config.batch_size() {
+        config = config.with_batch_size(rows_max);
     }
 
     let task = context.task_id();

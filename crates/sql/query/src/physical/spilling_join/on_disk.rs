@@ -25,7 +25,7 @@ use daybook_function::external;
 use futures::future::ready;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::input::InputExec;
+use super::input::{InputExec, in_slices};
 use super::memory::Piece;
 use super::{Join, Plan, Rows, Task};
 use crate::SqlError;
@@ -165,14 +165,15 @@ impl Task {
     }
 
     fn join_piece(&self, piece: Piece, other: &Bucket, pass: Pass) -> Result<Rows> {
+        let rows_max = piece.batch_rows_max();
         let own = piece.into_rows();
-        let other = other.read()?;
+        let other = in_slices(other.read()?, rows_max);
         let (left, right) = if pass.in_memory == JoinSide::Left { (own, other) } else { (other, own) };
         let input = |side, rows| InputExec::single(self.join.input(side).schema(), rows);
         let copy = self.join.copy(input(JoinSide::Left, left), input(JoinSide::Right, right), pass)?;
 
         let join = self.join.clone();
-        Ok(self.run(&copy, 0)?.map(move |batch| join.result_of(&batch?, pass)).boxed())
+        Ok(self.run(&copy, 0, rows_max)?.map(move |batch| join.result_of(&batch?, pass)).boxed())
     }
 }
 

@@ -25,7 +25,6 @@ use super::{
     ColumnNames, InputColumn, Origin, Relation, Resolver, Scope, column_name, folded, last, quoted, renamed,
     unknown_columns,
 };
-use crate::SqlError;
 use crate::build::call;
 use crate::rewrite::arguments::{WholeRow, convert_whole_rows};
 use crate::rewrite::literals::text;
@@ -34,15 +33,28 @@ use crate::rewrite::result_names::marked;
 use crate::rewrite::rows::{binary, combined};
 use crate::rewrite::set_returning_functions::{selected, table_alias};
 use crate::walk::ast::visit_own_expressions;
+use crate::{SqlError, check_interruption};
 
 /// A column that is NULL only where an outer join has no row of its relation.
 pub(super) const PRESENT: &str = "daybook_present";
+
+/// The planner searches all columns of a `FROM` clause for each name, and cannot be interrupted meanwhile.
+const JOINED_COLUMNS_MAX: usize = 10_000;
 
 /// The sides of a join that can be missing from a result row.
 #[derive(Clone, Copy)]
 struct Optional {
     left: bool,
     right: bool,
+}
+
+/// It also notices an interruption, because it runs for each relation.
+fn check_width(scope: &Scope) -> Result<(), SqlError> {
+    if scope.columns.len() <= JOINED_COLUMNS_MAX {
+        return check_interruption();
+    }
+    let message = format!("the relations in FROM can have at most {JOINED_COLUMNS_MAX} columns together");
+    Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message).with_hint("select the needed columns in subqueries"))
 }
 
 impl Resolver<'_> {
@@ -52,6 +64,7 @@ impl Resolver<'_> {
         for table in &mut select.from {
             let joined = self.joined(table, &scope)?;
             scope.append(joined);
+            check_width(&scope)?;
         }
         scope.needs_expansion |= count_present_rows(select, order, &scope, &self.scopes)?;
         Ok(scope)
@@ -62,6 +75,7 @@ impl Resolver<'_> {
     fn joined(&mut self, table: &mut TableWithJoins, before: &Scope) -> Result<Scope, SqlError> {
         let mut left = self.factor(&mut table.relation, before, &Scope::default())?;
         for join in &mut table.joins {
+            check_width(&left)?;
             let mark = self.time_mark(join, &mut left)?;
             let mut right = self.factor(&mut join.relation, before, &left)?;
             if mark.is_some() {

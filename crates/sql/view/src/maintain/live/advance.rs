@@ -50,6 +50,9 @@ use crate::types::unavailable_input::next_available;
 
 /// The approximate memory that a changed row needs in addition to its values, once it is applied to the result.
 const APPLIED_ROW_BYTES: usize = 64;
+/// A table passes over its new records several times. So few of them stay in the processor's cache meanwhile, and the
+/// next ones reuse their memory.
+const PIECE_RECORDS_MAX: usize = 512;
 
 impl Live<'_> {
     /// Takes a step to `goal`. `feeds` has the input from each upstream table or view. It is empty if there is none, or
@@ -284,7 +287,11 @@ impl Live<'_> {
 
             step.done += records.count();
             match self.state.records().cloned() {
-                Some(table) => self.apply_records(&table, goal, new.partition, records, step)?,
+                Some(table) => {
+                    for piece in records.into_pieces(PIECE_RECORDS_MAX) {
+                        self.apply_records(&table, goal, new.partition, piece, step)?;
+                    }
+                }
                 None => self.input.decode(new.partition, &records, step)?,
             }
             self.run_operators_if_full(goal, new, next, step)?;

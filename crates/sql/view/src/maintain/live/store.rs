@@ -198,18 +198,30 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    /// Fails if the view grows, and `batch` would take disk space that others need.
+    /// Fails if the view grows, and `batch` would take disk space or open files that others need.
     fn check_disk(&mut self, batch: &TablesBatch) -> Result<(), RunError> {
+        let context = self.context;
+        let id = context.shared.links().id;
+        let owner = id.and_then(|id| context.shared.owner_check.limited_owner(id));
+        context.memory.set_owner(owner.clone());
+        let stored_bytes = self.state.tables().disk_bytes();
+        let enter =
+            |bytes, open_files| self.disk.enter(context.disk(), (&context.storage, &owner), (bytes, open_files));
+        let used = enter(stored_bytes + batch.bytes() as u64, self.state.tables().open_files());
+
         // Clients may have read changes that the input cannot produce again.
         let must_store = self.phase.is_exact() && self.state.has_only_copy();
         if self.context.shared.is_table || must_store {
             return Ok(());
         }
 
+        // A stalled view closes its files.
+        used.check_open_files().inspect_err(|_| _ = enter(stored_bytes, 0))?;
+
         // A first build that stops while it loads the rows of its upstreams cannot continue there. Its state is then
         // useless, and may be removed to free the disk.
         let discards_state = !self.phase.was_exact() && !self.input.upstreams().can_continue();
-        let admitted = self.disk.admit(self.context.disk(), self.state.tables().disk_bytes(), batch.bytes() as u64);
+        let admitted = self.disk.admit(context.disk(), used, stored_bytes, batch.bytes() as u64);
         admitted.map_err(|shortage| shortage.into_error(discards_state))
     }
 

@@ -34,3 +34,18 @@ fn the_shares_of_any_number_of_relations_and_steps_fit() {
     drop(steps);
     assert_eq!(shares[0].claim(MIB), 100 * MIB / 1000);
 }
+
+#[test]
+fn a_user_gets_no_more_memory_with_more_views() {
+    let budget = MemoryBudget::new(100 * MIB);
+    let many = [(); 10].map(|()| budget.share());
+    for share in &many {
+        share.set_owner(Some("ann".into()));
+        share.claim(20 * MIB);
+    }
+
+    assert_eq!(budget.share().claim(80 * MIB), 50 * MIB);
+    let table = budget.share();
+    table.claim(30 * MIB);
+    assert_eq!(many[0].claim(20 * MIB), 7 * MIB);
+}

@@ -14,7 +14,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use daybook_account::{Account, Owner};
 use daybook_connector_statements::sink::SinkDefinition;
-use daybook_dataflow::{Dataflow, SourceId, StateTables};
+use daybook_dataflow::{Dataflow, DataflowError, SourceId, StateTables};
 use daybook_handle::{HidingCut, PartitionCut, ShardClient};
 use daybook_query::SqlError;
 use daybook_record::DecodedRecords;
@@ -157,8 +157,9 @@ impl RecordQuery {
     }
 
     fn map(&mut self, decoded: Decoded) -> Result<RecordRows, SqlError> {
-        let step = || daybook_account::run_step(|| self.dataflow.get_mut().map_rows(decoded.rows)).map_err(failed);
-        let output = self.account.run(|| catching_panics(step))?;
+        let step = || daybook_account::run_step(|| self.dataflow.get_mut().map_rows(decoded.rows)).map_err(step_failed);
+        let output = self.account.run(|| catching_panics(step));
+        let output = output.inspect_err(|_| drop(self.dataflow.get_mut().take_failures()))?;
 
         // `map_rows` uses the weight of each output row and failure for the number of its input row, counted from 1.
         let offset_of = |number: i64| decoded.offsets[number as usize - 1];
@@ -169,6 +170,11 @@ impl RecordQuery {
             failures: failures.map(|failure| (offset_of(failure.weight), (failure.row, failure.message))).collect(),
         })
     }
+}
+
+/// With SQLSTATE 53200, fewer records at a time can succeed.
+fn step_failed(error: DataflowError) -> SqlError {
+    if error.is_out_of_memory() { SqlError::new(sqlstate::OUT_OF_MEMORY, error.to_string()) } else { failed(error) }
 }
 
 fn failed(cause: impl ToString) -> SqlError {

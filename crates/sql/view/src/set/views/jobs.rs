@@ -110,6 +110,7 @@ impl Inner {
             dir: dir.clone(),
             options: ViewOptions { other_members, ..self.options.clone() },
             memory: self.memory.share(),
+            storage: self.storage.entry(),
             wake_ups: Arc::clone(&self.wake_ups),
             switches: Arc::clone(&self.switches),
             earliest_step_end: Mutex::new(Lsn(0)),

@@ -46,6 +46,7 @@ impl Views {
             wake_ups: WakeUps::start(shard.clone(), Arc::clone(&memory), &pool).map_err(ViewsError::Thread)?,
             pool,
             memory,
+            storage: Arc::default(),
             node: shard.node(),
             started: shard.applied(),
             log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),

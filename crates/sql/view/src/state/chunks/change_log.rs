@@ -7,8 +7,9 @@
 //! copying them.
 
 use bytes::{Buf, BufMut, Bytes};
-use hashbrown::{DefaultHashBuilder, HashMap};
-use indexmap::IndexMap;
+use hashbrown::hash_table::Entry;
+use hashbrown::{HashMap, HashTable};
+use xxhash_rust::xxh3::xxh3_64;
 
 const SEGMENT_BYTES: usize = 64 * 1024;
 /// The weight and two lengths.
@@ -92,24 +93,27 @@ impl NetChanges {
     /// The changes in `segments`, without the `later` ones.
     pub fn of(segments: &[Bytes], later: &LaterChanges) -> Self {
         // Growing would move all entries several times.
-        let mut weights = IndexMap::<Bytes, i64, DefaultHashBuilder>::default();
-        weights.reserve(entries(segments).count());
-        for segment in segments {
-            for entry in entries_of(segment) {
-                *weights.entry(segment.slice_ref(entry.row)).or_default() += entry.weight;
+        let mut sums = Vec::<(&[u8], Option<&Bytes>, i64)>::with_capacity(entries(segments).count() + later.len());
+        let mut indexes = HashTable::<u32>::with_capacity(sums.capacity());
+        let logged = segments
+            .iter()
+            .flat_map(|segment| entries_of(segment).map(move |entry| (entry.row, Some(segment), entry.weight)));
+        for (row, segment, weight) in logged.chain(later.iter().map(|(row, weight)| (&row[..], None, -weight))) {
+            let row_at = |index: &u32| sums[*index as usize].0;
+            match indexes.entry(xxh3_64(row), |index| row_at(index) == row, |index| xxh3_64(row_at(index))) {
+                Entry::Occupied(known) => sums[*known.get() as usize].2 += weight,
+                Entry::Vacant(vacant) => {
+                    vacant.insert(sums.len() as u32);
+                    sums.push((row, segment, weight));
+                }
             }
-        }
-        for (row, weight) in later {
-            *weights.entry(Bytes::copy_from_slice(row)).or_default() -= weight;
         }
 
         let mut changes = Self::default();
-        for (row, weight) in weights {
-            match weight {
-                0 => {}
-                1.. => changes.added.push((row, weight)),
-                ..0 => changes.removed.push((row, -weight)),
-            }
+        for (row, segment, weight) in sums.into_iter().filter(|(_, _, weight)| *weight != 0) {
+            let row = segment.map_or_else(|| Bytes::copy_from_slice(row), |segment| segment.slice_ref(row));
+            let list = if weight > 0 { &mut changes.added } else { &mut changes.removed };
+            list.push((row, weight.abs()));
         }
         changes
     }

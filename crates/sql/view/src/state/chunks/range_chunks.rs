@@ -16,6 +16,7 @@ use datafusion::arrow::datatypes::Int32Type;
 use daybook_table::column_cache::{Batches, CacheError, Chunk, ChunkSet};
 use daybook_types::codec::Codec;
 use hashbrown::HashMap;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::store::row_codec::{BATCH_BYTES, BATCH_ROWS, RowCodec};
@@ -60,7 +61,7 @@ pub(crate) struct Remaining {
 #[derive(Default)]
 struct Matches {
     removed: usize,
-    positions: Vec<usize>,
+    positions: SmallVec<[usize; 1]>,
 }
 
 impl ChunkIds {
@@ -119,7 +120,11 @@ impl RangeChunks {
         }
         bits.append_n(self.added_rows(), true);
 
-        if !removed.is_empty() {
+        // A change removes only rows that exist, so their number shows that all are gone, as after an `UPDATE` of all rows.
+        let rows = base_rows - self.removed_rows() + self.added_rows();
+        if removed.iter().map(|(_, count)| *count as usize).sum::<usize>() == rows {
+            bits.as_slice_mut().fill(0);
+        } else if !removed.is_empty() {
             self.remove(codec, removed, &mut bits)?;
         }
         let bits = bits.finish();
@@ -168,7 +173,7 @@ impl RangeChunks {
         bits: &BooleanBufferBuilder,
     ) -> Result<HashMap<i32, Matches>, CacheError> {
         let bit_of = |hash: i32| (hash as usize % FILTER_BITS / 64, 1_u64 << (hash as usize % 64));
-        let mut matches = HashMap::<i32, Matches>::new();
+        let mut matches = HashMap::<i32, Matches>::with_capacity(removed.len());
         let mut filter = [0_u64; FILTER_BITS / 64];
         for (row, count) in removed {
             let hash = hash_of(row);

@@ -1,0 +1,86 @@
+//! Serves large allocations from the disk when the memory is used up, so that the work can still end in an ordinary way.
+//!
+//! One operation can request gigabytes, for example to repeat a long value for each row of a batch. If the allocator
+//! refused, the process would end, with the sessions of all users. So such a block is a mapped file without a name. The
+//! system can evict its pages like those of any file. The block still counts for its statement, which is therefore
+//! interrupted, and frees the block when that operation returns.
+//!
+//! The allocator calls this module, so it does not allocate.
+#![expect(unsafe_code, reason = "an allocator has no safe interface")]
+
+use std::alloc::Layout;
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::Path;
+use std::ptr::null_mut;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::counters;
+
+/// A smaller block is not worth a file.
+const BLOCK_BYTES_MIN: usize = 64 << 10;
+/// An operation that writes more would not end within `sql.cancelled_cpu_ms_max`.
+const MAPPED_BYTES_MAX: u64 = 12 << 30;
+/// Each mapping has at least this alignment.
+const PAGE_BYTES: usize = 4096;
+
+static DIRECTORY: OnceLock<File> = OnceLock::new();
+static MAPPED_BYTES: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static PREFERS_DISK: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Lets the allocator create files in `directory`.
+pub fn allow_overflow(directory: &Path) -> io::Result<()> {
+    let directory = File::open(directory)?;
+    DIRECTORY.get_or_init(|| directory);
+    Ok(())
+}
+
+/// Runs `allocate`, whose large blocks should be on the disk even if there is memory for them.
+pub fn allocate_on_disk(allocate: impl FnOnce()) {
+    PREFERS_DISK.set(true);
+    allocate();
+    PREFERS_DISK.set(false);
+}
+
+/// Whether a block of `bytes`, of which `added_bytes` are new, belongs on the disk.
+#[inline]
+pub(crate) fn is_needed(bytes: usize, added_bytes: usize) -> bool {
+    bytes >= BLOCK_BYTES_MIN && (PREFERS_DISK.get() || counters::lacks_memory(added_bytes))
+}
+
+/// A block of zeros. The log is on the same disk, so the blocks take at most half of the space that would be free
+/// without them.
+#[cold]
+pub(crate) fn map(layout: Layout) -> Option<*mut u8> {
+    let directory = DIRECTORY.get().filter(|_| layout.align() <= PAGE_BYTES)?;
+    let disk = rustix::fs::fstatvfs(directory).ok()?;
+    let bytes = layout.size() as u64;
+    let bytes_max = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(bytes).min(MAPPED_BYTES_MAX);
+    MAPPED_BYTES.try_update(Relaxed, Relaxed, |total| Some(total + bytes).filter(|total| *total <= bytes_max)).ok()?;
+
+    let block = daybook_world::platform().unnamed_file(directory.as_fd(), bytes).map(|file| {
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        // SAFETY: The system chooses the address, and nothing else can open the file.
+        unsafe { libc::mmap(null_mut(), layout.size(), access, libc::MAP_SHARED, file.as_raw_fd(), 0) }
+    });
+    let block = block.filter(|block| *block != libc::MAP_FAILED);
+    if block.is_none() {
+        MAPPED_BYTES.fetch_sub(bytes, Relaxed);
+    }
+    block.map(<*mut libc::c_void>::cast)
+}
+
+/// # Safety
+/// [`map`] must have returned `block` for this layout, and the block must not be used afterwards.
+#[cold]
+pub(crate) unsafe fn unmap(block: *mut u8, layout: Layout) {
+    unsafe { libc::munmap(block.cast(), layout.size()) };
+    MAPPED_BYTES.fetch_sub(layout.size() as u64, Relaxed);
+}
