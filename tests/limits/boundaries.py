@@ -1,12 +1,13 @@
 """Tries each stated limit just below and just above, under a cap on memory and time."""
 
+import contextlib
 import time
 
 from deployment import Deployment
 from harness import long_tier, process_tree
 from limit import RefusedError
 from limits_page import LIMITS
-from probe_client import probe_client
+from probe_client import ProbeClient
 
 
 
@@ -44,7 +45,8 @@ def faults_of(app, limit, seconds_max):
 
 
 def refusal_of(app, limit, count):
-    with probe_client(app) as client:
+    with contextlib.closing(app.connect()) as session:
+        client = ProbeClient(app, session)
         try:
             limit.probe(client, count)
         except RefusedError as refusal:

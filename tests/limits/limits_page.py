@@ -28,6 +28,6 @@ def page(settings: list[dict[str, str]]) -> Iterator[str]:
         yield "\n".join(["| What | At most |", "|---|---|", *(f"| {limit.text} | {limit.shown()} |" for limit in section.limits)])
 
     limiting = [each for each in settings if re.search(r"(_max|_percent)$", each["key"])]
-    rows = [f"| [`{each['key']}`](settings.md#{each['key'].replace('.', '')}) | {each['default'] or 'Depends on the machine'} |" for each in limiting]
+    rows = [f"| [`{each['key']}`](settings.md#{each['key'].replace('.', '')}) | {each['default'] or 'See the setting'} |" for each in limiting]
     yield "## Limits that you can change"
     yield "\n".join(["| Setting | Default |", "|---|---|", *rows])

@@ -4,18 +4,16 @@ import contextlib
 import http.client
 import itertools
 import json
-from collections.abc import Iterator
 
 import psycopg
-from deployment import Deployment
-from harness import WAIT_SECONDS_MAX
+from harness import WAIT_SECONDS_MAX, Daybook
 from limit import Json, RefusedError
 
 NUMBERS = itertools.count()
 
 
 class ProbeClient:
-    def __init__(self, app: Deployment, session: psycopg.Connection) -> None:
+    def __init__(self, app: Daybook, session: psycopg.Connection) -> None:
         self.app = app
         self.session = session
         self.name = f"probe{next(NUMBERS)}"
@@ -38,9 +36,3 @@ class ProbeClient:
             text = response.read().decode()
         if response.status >= http.HTTPStatus.BAD_REQUEST:
             raise RefusedError(f"{response.status} {text}")
-
-
-@contextlib.contextmanager
-def probe_client(app: Deployment) -> Iterator[ProbeClient]:
-    with contextlib.closing(app.connect()) as session:
-        yield ProbeClient(app, session)

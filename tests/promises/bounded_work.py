@@ -61,3 +61,24 @@ def test_unnest_repeats_a_large_value_in_pieces():
         app.sql(*exports)
         app.replica.sql(*exports)
         assert app.sql(query) == app.replica.sql(query)
+
+
+def test_a_join_repeats_a_large_value_in_small_batches():
+    rule = "(SELECT repeat(md5(random()::text), 10000) AS body, 0 AS part) rule"
+    with beside_another_session() as app:
+        app.sql(*MESSAGES)
+        for join in (", messages", "JOIN messages ON id % 1 = part", "LEFT JOIN messages ON id > part"):
+            assert app.sql(f"SELECT sum(octet_length(rule.body || id)) FROM {rule} {join}") == [(5000 * 320000 + 18893,)], join
+
+
+def test_one_operation_far_above_the_memory_of_the_process_fails_alone():
+    with beside_another_session() as app:
+        app.sql(*MESSAGES, "UPDATE messages SET body = repeat('x', 300000) WHERE id = 1")
+        assert app.refusal("SELECT max(body) OVER (ORDER BY id) FROM messages ORDER BY 1").sqlstate == "53200"
+
+
+def test_a_sink_that_only_transforms_divides_its_batches():
+    with Deployment(settings=SETTINGS) as app:
+        app.sql("CREATE TABLE sizes (id int, size int)", "INSERT INTO sizes SELECT i, 250000 FROM generate_series(1, 1000) i")
+        app.sql("CREATE SINK lengths FROM (SELECT id, octet_length(repeat('x', size)) AS n FROM sizes) INTO TOPIC (mode = 'append')")
+        app.wait_for_rows("SELECT sum(end_offset) FROM daybook.partitions WHERE topic = 'lengths'", [(1000,)])
