@@ -16,6 +16,7 @@ This page lists the limits on what a client can send or create. Input past a lim
 The values come from the program, and [a test](../../tests/limits/README.md) tries each just below and just above.
 
 Work within these limits can still fail because it needs too much [memory](sql/sessions.md#limits-on-memory), or exceeds a [limit of its role](sql/limits.md).
+The plans of [nested views](sql/sessions.md#limits-on-functions-and-plans) and [correlated subqueries](sql/limitations.md#very-large-statements) have a limited size.
 [Kafka requests](kafka.md#connections-and-limits), [JavaScript](sql/javascript.md#errors-and-limits) and each kind of source and sink have further limits.
 """
 

@@ -8,6 +8,11 @@ transaction = Section("Sessions and transactions")
 value = Section("Values and calls of functions")
 
 
+@query("Size of a text, without its parameters", "sql/session/context/options.rs:TEXT_BYTES_MAX")
+def text_bytes(client: Client, count: int) -> None:
+    client.sql(f"{'SELECT 1 --':x<{count}}")
+
+
 @query("Statements in one text", "sql/statement/lib.rs:STATEMENTS_MAX")
 def statements(client: Client, count: int) -> None:
     client.sql(listed("SET application_name = 'a'", count, "; "))
@@ -29,7 +34,7 @@ def grouping_sets(client: Client, count: int) -> None:
     client.sql(f"SELECT count(*) FROM (SELECT {listed('# AS c#', 13)}) one GROUP BY GROUPING SETS ({', '.join(f'({each})' for each in sets)})")
 
 
-@query("Levels of parentheses, calls and subqueries", "sql/query/parse.rs:NESTING_MAX", margin=4)
+@query("Levels of parentheses, calls and subqueries, of which the statement itself takes four", "sql/query/parse.rs:NESTING_MAX", margin=4)
 def nesting(client: Client, count: int) -> None:
     client.sql(f"SELECT {nested('abs(@)', '1', count)}")
 
@@ -37,6 +42,12 @@ def nesting(client: Client, count: int) -> None:
 @query("Levels of casts and arrays", "sql/query/rewrite.rs:TYPED_MAX")
 def nested_casts(client: Client, count: int) -> None:
     client.sql("SELECT 1" + "::int" * count)
+
+
+@query("Subexpressions of nested `coalesce`; each level doubles its first argument, so about 15 fit", "sql/query/typing/repeated.rs:CHOSEN_PARTS_MAX",
+       margin=100_000, is_slow=True)
+def nested_choices(client: Client, count: int) -> None:
+    client.sql(f"SELECT {nested('coalesce(@, #)', 'i', (count // 3).bit_length() - 1)} FROM generate_series(1::bigint, 2) i")
 
 
 @query("Operators in a row, as in `a + b + c`", "sql/query/parse/operator_chains.rs:OPERATORS_MAX")

@@ -9,6 +9,9 @@ use daybook_connector_statements::sink::{ConnectionKind, PositionOption};
 use daybook_connector_statements::source::SourceKind;
 use daybook_files::FileOptions;
 
+/// The text that a client sends at once. Planning needs far more memory than that.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
 /// The configuration of the engine.
 #[derive(Clone, Debug)]
 pub struct SqlOptions {
@@ -63,7 +66,7 @@ impl Default for SqlOptions {
         Self {
             memory_bytes_max: 1 << 30,
             user_share_percent: 75,
-            statement_bytes_max: 1 << 20,
+            statement_bytes_max: TEXT_BYTES_MAX,
             wait_max: Duration::from_secs(10),
             log_min_duration: Some(Duration::from_secs(1)),
             query_threads: std::thread::available_parallelism().map_or(1, usize::from).min(8),

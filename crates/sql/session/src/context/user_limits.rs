@@ -71,7 +71,11 @@ impl ClientConnection {
             return Ok(());
         }
         let message = format!("the open statements of user \"{}\" hold too much memory", self.name());
-        let hint = format!("close unused cursors, subscriptions and prepared statements; {}", Limit::Memory.hint());
+        let hint = format!(
+            "if a statement has just failed, wait until it has stopped; otherwise close unused cursors, subscriptions and \
+             prepared statements; {}",
+            Limit::Memory.hint()
+        );
         Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message).with_hint(hint))
     }
 
