@@ -188,7 +188,8 @@ fn syntax(text: &str, error: &ParserError) -> SqlError {
             return SqlError::new(
                 sqlstate::STATEMENT_TOO_COMPLEX,
                 format!("the statement is nested more than {NESTING_MAX} levels deep"),
-            );
+            )
+            .with_hint("compute some inner parts in WITH queries");
         }
     };
     // sqlparser ends its messages with the position: "… at Line: 1, Column: 8".

@@ -297,7 +297,7 @@ impl Typing {
     /// optimization.
     fn part(&self, mut part: Expr, schema: &DFSchemaRef) -> Result<Expr> {
         crate::check_interruption().map_err(daybook_function::external)?;
-        repeated::check_nested_choices(&part)?;
+        repeated::check_doubling(&part)?;
         parameters::infer(&mut part, schema)?;
         let mut part = varchar::resolve(part, schema)?;
         if collation::is_clause(&part) {

@@ -81,7 +81,8 @@ pub(crate) fn refuse_long(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
             );
         }
         if level.conditions > CONDITIONS_MAX {
-            return Err(too_many("conditions", CONDITIONS_MAX).with_hint("IN (…) takes any number of values"));
+            return Err(too_many("conditions", CONDITIONS_MAX)
+                .with_hint("IN (…) takes more values, and so does = ANY ($1) with an array"));
         }
         if level.sets > SETS_MAX {
             return Err(too_many("queries", SETS_MAX).with_hint("VALUES takes any number of rows"));
