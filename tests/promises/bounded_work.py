@@ -32,11 +32,12 @@ def test_grouping_sets_have_the_limits_of_postgres():
         assert app.refusal(f"CREATE MATERIALIZED VIEW cubed AS {grouped} CUBE ({columns(26)})").sqlstate == "54011"
 
 
-def test_window_functions_and_javascript_end_at_the_timeout():
+def test_windows_grouping_sets_and_javascript_end_at_the_timeout():
     rest = "OVER (ORDER BY i ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING)"
     with beside_another_session() as app:
         app.sql("CREATE FUNCTION searching(n int) RETURNS int LANGUAGE javascript AS $$ return 'page '.repeat(1000000).toUpperCase().indexOf('x') + n $$")
         for query in (f"SELECT max(v) FROM (SELECT avg(i::float8) {rest} AS v FROM generate_series(1, 400000) i) s",
+                      f"SELECT count(*) FROM generate_series(1, 20000) i GROUP BY CUBE ({', '.join(f'i + {n}' for n in range(12))})",
                       "SELECT sum(searching(n)) FROM generate_series(1, 8000) n"):
             assert app.refusal("SET statement_timeout = '2s'", query).sqlstate == "57014", query
 
