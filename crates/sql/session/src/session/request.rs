@@ -33,6 +33,11 @@ impl Session {
     /// Refuses a request in which a change follows a statement that no rollback can undo. Call it before the first
     /// statement runs. The opposite order is refused when it is reached, and the change is then rolled back.
     pub fn check_request(&self, statements: &[Statement]) -> Result<(), SqlError> {
+        // Otherwise each `PREPARE` would copy all that the session has prepared.
+        if statements.len() == 1 {
+            return Ok(());
+        }
+
         let mut prepared = std::borrow::Cow::Borrowed(self.prepared.by_name());
         let mut follows_connector = false;
 
