@@ -166,7 +166,7 @@ fn blocks_beyond_the_limits_are_on_the_disk_and_interrupt_only_their_statement()
         grown.truncate(MIB + 1);
         large.run(|| grown.shrink_to_fit());
         assert_eq!(grown[MIB - 1..], [7, 8]);
-        drop((grown, many));
+        large.run(|| drop((grown, many)));
         assert_eq!(large.bytes(), 0);
     });
 }
