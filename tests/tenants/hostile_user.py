@@ -72,9 +72,12 @@ def test_a_page_stays_live_during_each_attack():
 
 
 def test_an_end_user_ends_the_sql_process_only_once():
-    # DataFusion allocates all centroids at once, so no limit can end this statement alone.
-    fatal = "SELECT approx_percentile_cont(0.5, 100000000000000) WITHIN GROUP (ORDER BY n) FROM generate_series(1, 10) n"
-    with Application() as app:
+    # JavaScript notices the timeout only after thousands of these searches.
+    searches = "const text = 'page '.repeat(1000000); while (text.indexOf('pages') < n) {}"
+    fatal = "SELECT searching(n) FROM generate_series(1, 10) n"
+    with Application({"sql.cancelled_cpu_ms_max": "100"}) as app:
+        app.sql(f"CREATE FUNCTION searching(n int) RETURNS int LANGUAGE javascript AS $$ {searches} $$", "CREATE ROLE customers",
+                "GRANT EXECUTE ON FUNCTION searching TO customers", "ALTER ROLE customers SET statement_timeout = '2s'")
         assert refusal(app.post, app.token("eve"), fatal).status == 503
         wait_until("the new SQL process", lambda: app.http("POST", "/sql", app.token("ann"), json={"query": "SELECT 1"}).ok)
 

@@ -157,13 +157,14 @@ fn blocks_beyond_the_limits_are_on_the_disk_and_interrupt_only_their_statement()
         crate::allow_overflow(&std::env::temp_dir()).unwrap();
         let [large, other] = [statement(), statement()];
         let mut grown = large.run(|| vec![7u8; MIB]);
-        large.run(|| grown.resize(110 * MIB, 8));
-        let many = large.run(|| allocate(200));
+        large.run(|| grown.reserve_exact(109 * MIB));
+        grown.push(8);
+        // Each step is short, because an interrupted statement must not compute for long.
+        let many: Vec<_> = (0..200).map(|_| large.run(|| allocate(1))).collect();
         let _kept = other.run(|| allocate(4));
 
         assert_eq!((large.interruption(), other.interruption()), (Some(Interruption::StatementMemory), None));
         assert!(large.bytes() >= 310 * MIB && counters::process_bytes() < 10 * MIB);
-        grown.truncate(MIB + 1);
         large.run(|| grown.shrink_to_fit());
         assert_eq!(grown[MIB - 1..], [7, 8]);
         large.run(|| drop((grown, many)));

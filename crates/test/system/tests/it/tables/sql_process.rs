@@ -20,8 +20,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 const DEFINITIONS: &str = "CREATE TABLE numbers (n BIGINT) FROM TOPIC numbers;
     CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM numbers";
-/// If `n` is 1, one call of the function needs all the memory of a process with 256 MiB.
-const HUGE_TEXT: &str = "length(repeat('x', n::int * 268000000))";
+/// If `n` is 2, one call needs all the memory of a process with 256 MiB, in blocks that are too small for the disk.
+const HUGE_TREE: &str = r#"jsonb_array_length(('[' || repeat('{"a":[1]},', (n::int - 1) * 2000000) || '1]')::jsonb)"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_notice_nothing_and_views_stay_right() {
@@ -50,7 +50,7 @@ async fn writers_notice_nothing_and_views_stay_right() {
     }
     let database = Database::connect(&server).await;
     let process = sql_process(&server);
-    database.rows(&format!("SELECT {HUGE_TEXT} FROM numbers WHERE n = 1")).await.unwrap_err();
+    database.rows(&format!("SELECT {HUGE_TREE} FROM generate_series(2, 2) n")).await.unwrap_err();
     wait_until_ended(process);
 
     stop.store(true, Ordering::Relaxed);
@@ -68,11 +68,8 @@ async fn a_view_that_ends_the_process_twice_is_suspended_and_can_be_dropped() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "256MiB").start().unwrap();
     let database = with_numbers(&server).await;
-    // An aggregate over a moving frame does not announce the size of its results, so the view cannot stall in time.
-    let harmful = "CREATE MATERIALIZED VIEW harmful AS
-        SELECT array_agg(repeat('x', 2000) || g) OVER (ORDER BY g ROWS 999 PRECEDING)
-        FROM numbers, generate_series(1, (n - 1) * 1000) g";
-    database.client.batch_execute(harmful).await.unwrap();
+    let harmful = format!("CREATE MATERIALIZED VIEW harmful AS SELECT {HUGE_TREE} FROM numbers");
+    database.client.batch_execute(&harmful).await.unwrap();
 
     database.produce("numbers", &[number(2)]).await;
     until(&server, "SELECT * FROM harmful", |read| read.is_err_and(|error| error.contains("SQL process twice"))).await;
@@ -84,7 +81,7 @@ async fn a_view_that_ends_the_process_twice_is_suspended_and_can_be_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_that_overflow_the_stack_or_fail_to_allocate_do_not_end_the_node() {
+async fn statements_that_could_overflow_the_stack_or_fail_to_allocate_do_not_end_the_node() {
     let data = tempfile::tempdir().unwrap();
     let server = Launch::on(data.path()).start().unwrap();
     let statements = [
