@@ -47,7 +47,7 @@ def nested_casts(client: Client, count: int) -> None:
 @query("Subexpressions of nested `coalesce` or `BETWEEN`; each level doubles them, so about 15 levels fit", "sql/query/typing/repeated.rs:DOUBLED_PARTS_MAX",
        margin=100_000, is_slow=True)
 def nested_choices(client: Client, count: int) -> None:
-    client.sql(f"SELECT {nested('coalesce(@, #)', 'i', (count // 3).bit_length() - 1)} FROM generate_series(1::bigint, 2) i")
+    client.sql(f"SELECT {nested('coalesce(@, #)', 'i', (count // 3).bit_length())} FROM generate_series(1::bigint, 2) i")
 
 
 @query("Operators in a row, as in `a + b + c`", "sql/query/parse/operator_chains.rs:OPERATORS_MAX")
