@@ -253,6 +253,11 @@ def formatted_bytes(client: Client, count: int) -> None:
     client.sql(f"SELECT octet_length(format('%' || i || 's', 'x')) FROM generate_series({count}, {count}) i")
 
 
+@value("Centroids of `approx_percentile_cont`", "sql/query/rewrite/invalid.rs:CENTROIDS_MAX")
+def centroids(client: Client, count: int) -> None:
+    client.sql(f"SELECT approx_percentile_cont(0.5, {count}) WITHIN GROUP (ORDER BY i) FROM generate_series(1, 10) i")
+
+
 @value("The argument of `factorial`", "sql/function/numeric.rs:FACTORIAL_MAX", is_slow=True)
 def factorial(client: Client, count: int) -> None:
     client.sql(f"SELECT factorial({count}) > 0")

@@ -18,6 +18,8 @@ use super::set_returning_functions::row_function;
 use crate::SqlError;
 use crate::walk::ast::{EachRelation, Pass, visit_own_expressions, walk};
 
+/// Ten times DataFusion's default.
+const CENTROIDS_MAX: usize = 1000;
 /// The limits of PostgreSQL.
 const CUBE_ELEMENTS_MAX: usize = 12;
 const GROUPING_SETS_MAX: usize = 4096;
@@ -237,10 +239,12 @@ fn check_call(function: &mut Function) -> Result<(), SqlError> {
     }
     // DataFusion's function allocates as many centroids as its last argument asks for.
     let values = 2 + usize::from(name.ends_with("_with_weight"));
-    if name.starts_with("approx_percentile_cont") && list.args.len() + function.within_group.len() > values {
-        return Err(
-            SqlError::unsupported("the number of centroids cannot be chosen").with_hint("omit the last argument")
-        );
+    let has_centroids =
+        name.starts_with("approx_percentile_cont") && list.args.len() + function.within_group.len() > values;
+    let is_small = |count: &FunctionArg| count.to_string().parse().is_ok_and(|count: usize| count <= CENTROIDS_MAX);
+    if has_centroids && !list.args.last().is_some_and(is_small) {
+        let message = format!("the number of centroids must be a constant of at most {CENTROIDS_MAX}");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).with_hint("omit the last argument"));
     }
     if name == "row" && list.args.is_empty() {
         return Err(SqlError::unsupported("a row must have at least one column"));
