@@ -9,7 +9,6 @@ import time
 
 from harness import install, wait_until
 
-from measure import tpch
 from measure.servers import VERSIONS, Daybook, processor_s
 
 # Detects a hang.
@@ -92,7 +91,7 @@ class Database:
 
 
 def client(module):
-    install.import_from(tpch.ENVIRONMENT)
+    install.import_from("venv-scans")
     return importlib.import_module(module)
 
 

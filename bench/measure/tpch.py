@@ -1,11 +1,13 @@
 """The tables, queries and changes of TPC-H. The rows come from tpchgen-cli, and the queries from DuckDB's extension."""
 
-import importlib
-import pathlib
+import json
 
 from harness import install, run
 
-ENVIRONMENT = "venv-scans"
+ENVIRONMENT = "venv-tpch"
+PRINT_QUERIES = """import duckdb, duckdb_extension_tpch, json, pathlib
+duckdb.load_extension(str(next(pathlib.Path(duckdb_extension_tpch.__path__[0]).rglob("*.duckdb_extension"))))
+print(json.dumps(duckdb.execute("FROM tpch_queries()").fetchall()))"""
 MONEY = "numeric(15, 2)"
 # The largest table is the first, so that the others are loaded beside it. A column of Daybook cannot be a char(n).
 TABLES = {
@@ -49,11 +51,9 @@ def generate(directory, scale, csv_parts):
     return {table: sorted((directory / table).glob("*.csv"), key=lambda file: int(file.suffixes[0][1:])) for table in TABLES}
 
 
-def queries(duckdb):
+def queries():
     """The texts by their numbers."""
-    package = importlib.import_module("duckdb_extension_tpch")
-    duckdb.load_extension(str(next(pathlib.Path(package.__path__[0]).rglob("*.duckdb_extension"))))
-    return {number: text.strip().rstrip(";") for number, text in duckdb.execute("FROM tpch_queries()").fetchall()}
+    return {number: text.strip().rstrip(";") for number, text in json.loads(run(install.venv(ENVIRONMENT), "-c", PRINT_QUERIES))}
 
 
 def create_tables(duckdb, directory):

@@ -34,6 +34,7 @@ SETTINGS = {
     "sql.held_changes_bytes_max": "64KiB",
     "sql.column_cache_test_rows": 8,
     "sql.column_cache_bytes_max": "64KiB",
+    "sql.column_memory_bytes_max": "4KiB",
     "cluster.secret": 2 * PASSWORD,
     # Only the user with few rights signs in.
     "security.admin_password": PASSWORD,

@@ -229,6 +229,9 @@ settings! {
         /// SQL sessions and views run in a separate process. If it uses more memory than this, it is restarted. If empty, the
         /// limit is half of the memory of the machine or container.
         process_memory_bytes_max: Option<ByteSize> = "";
+        /// If one operation needs more memory than is left, the rest comes from temporary files of up to this size, so that its
+        /// statement can fail alone. Beyond that, the SQL process is restarted.
+        overflow_bytes_max: ByteSize = "12GiB" in 0 ..= 1099511627776;
         /// Memory for all materialized views and tables with keys, of which a quarter caches their files. When they need more,
         /// the largest remove data from memory that is also on disk. A value above a quarter of sql.process_memory_bytes_max is
         /// reduced to that.
@@ -246,6 +249,9 @@ settings! {
         held_changes_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// Disk space for the column cache, which speeds up scans; 0 turns it off. See docs/reference/sql/column-cache.md.
         column_cache_bytes_max: ByteSize = "10GiB" in 0 ..= 1125899906842624;
+        /// Memory for the columns of that cache that queries read often. A value above an eighth of
+        /// sql.process_memory_bytes_max is reduced to that.
+        column_memory_bytes_max: ByteSize = "1GiB" in 0 ..= 1099511627776;
         /// For tests. If not 0, chunks of the column cache have this many rows, and a query writes them before it runs.
         column_cache_test_rows: u32 = "0" in 0 ..= 1000000;
         /// Maximum concurrent subscriptions over HTTP.

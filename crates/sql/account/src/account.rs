@@ -90,6 +90,11 @@ pub fn for_all_users<T>(work: impl FnOnce() -> T) -> T {
     if is_of_user { counters::charging(AccountId::NONE, work) } else { work() }
 }
 
+/// Like [`for_all_users`], for memory that would also exceed the limit of an administrator's statement.
+pub fn for_process<T>(work: impl FnOnce() -> T) -> T {
+    counters::charging(AccountId::NONE, work)
+}
+
 impl Account {
     pub fn open(owner: Owner) -> Self {
         let user = match &owner {

@@ -4,7 +4,7 @@
 //! an id or none has, so the first allocation decides whether the process counts.
 //!
 //! An *account* counts the memory of one statement or view. `counters::charge` adds a block to the account for which
-//! the thread works, and returns `None` if the allocation must be refused. A large block that the memory has no room for
+//! the thread works, and returns `None` if the allocation must be refused. A block that the memory has no room for
 //! comes from `overflow` instead of mimalloc, which its id records.
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 

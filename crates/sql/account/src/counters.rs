@@ -1,5 +1,5 @@
 //! Counts the bytes that each account (a statement, a view or a user) and the whole process hold, and checks their
-//! limits at each allocation. A statement that exceeds its limit is marked as interrupted. Its large blocks then come
+//! limits at each allocation. A statement that exceeds its limit is marked as interrupted. Its further blocks then come
 //! from the disk (`overflow.rs`). If the process still reaches its own limit, the allocation fails or the process ends.
 //!
 //! The allocator calls this module, so it does not allocate. Each thread collects its changes and adds them in batches. A
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::account::Inner;
 use crate::fatal::{self, Cause, Fault};
-use crate::{Account, LIMITS, Owner};
+use crate::{Account, LIMITS, Owner, ProcessLimits};
 
 const BATCH_BYTES: isize = 32 << 10;
 /// The memory of further accounts counts only for the process.
@@ -23,6 +23,11 @@ const ACCOUNTS_MAX: usize = 1 << 16;
 const REFUSABLE_BYTES_MIN: isize = 16 << 20;
 /// If a user exceeds its limit, work with less than the limit divided by this continues, because it is not the cause.
 const SMALL_WORK_DIVISOR: usize = 64;
+/// Only work that holds the limit of the process divided by this gets small blocks from the disk. Other work is not the cause
+/// of a shortage, and would only become slow.
+const OVERFLOWING_WORK_DIVISOR: usize = 8;
+/// The id of its account follows each block.
+pub(crate) const ID_BYTES: usize = size_of::<AccountId>();
 /// The bit of an id that marks a block from `overflow.rs`.
 const ON_DISK: u32 = 1 << 31;
 
@@ -66,6 +71,8 @@ struct Batch {
     /// 0 unless the batch will be flushed when the thread ends.
     bytes_max: Cell<isize>,
     refusal: Cell<Option<Fault>>,
+    /// Whether small blocks come from the disk, until the thread works for another account.
+    is_overflowing: Cell<bool>,
 }
 
 struct FlushAtExit;
@@ -143,6 +150,7 @@ pub(crate) fn switch_to(id: AccountId) -> AccountId {
     BATCH.with(|batch| {
         batch.flush();
         batch.refusal.set(None);
+        batch.end_overflow();
         let previous = batch.current.replace(id);
         if let Some(slot) = previous.slot() {
             slot.note_excess(0);
@@ -192,6 +200,15 @@ pub(crate) fn lacks_memory(bytes: usize) -> bool {
     let Some(limits) = LIMITS.get() else { return false };
     let exceeds = |slot: &Slot| slot.has_limit() && slot.held_bytes() + bytes > limits.statement_bytes_max;
     process_bytes() + bytes > limits.process_bytes_max / 8 * 7 || current().slot().is_some_and(exceeds)
+}
+
+#[inline]
+pub(crate) fn is_overflowing() -> bool {
+    BATCH.with(|batch| batch.is_overflowing.get())
+}
+
+pub(crate) fn end_overflow() {
+    BATCH.with(Batch::end_overflow);
 }
 
 /// A block on the disk counts for its account, but not for the process. Returns the id to store with it.
@@ -285,6 +302,7 @@ impl Batch {
             other_bytes: Cell::new(0),
             bytes_max: Cell::new(0),
             refusal: Cell::new(None),
+            is_overflowing: Cell::new(false),
         }
     }
 
@@ -301,6 +319,13 @@ impl Batch {
         self.flush();
 
         let id = self.current.get();
+        let is_large = |(slot, limits): (&Slot, &ProcessLimits)| {
+            slot.held_bytes() > limits.process_bytes_max / OVERFLOWING_WORK_DIVISOR
+        };
+        if id.slot().zip(LIMITS.get()).is_some_and(is_large) && lacks_memory(0) {
+            self.is_overflowing.set(true);
+        }
+
         match fault_of_request(id, bytes as usize) {
             Some(fault) if bytes < REFUSABLE_BYTES_MIN => fatal::end_process(fault),
             Some(fault) => {
@@ -311,6 +336,12 @@ impl Batch {
                 add(id, bytes);
                 Some(id)
             }
+        }
+    }
+
+    fn end_overflow(&self) {
+        if self.is_overflowing.replace(false) {
+            crate::overflow::close_segment();
         }
     }
 

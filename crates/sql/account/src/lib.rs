@@ -42,7 +42,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-pub use account::{Account, Interruption, Owner, for_all_users, inherit};
+pub use account::{Account, Interruption, Owner, for_all_users, for_process, inherit};
 pub use allocator::CountingAllocator;
 pub use overflow::{allocate_on_disk, allow_overflow};
 pub use quiet::wait_while_quiet;

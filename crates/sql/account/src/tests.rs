@@ -154,7 +154,7 @@ fn interrupted_work_that_continues_to_compute_ends_the_process() {
 #[test]
 fn blocks_beyond_the_limits_are_on_the_disk_and_interrupt_only_their_statement() {
     succeeds(|| {
-        crate::allow_overflow(&std::env::temp_dir()).unwrap();
+        crate::allow_overflow(&std::env::temp_dir(), u64::MAX).unwrap();
         let [large, other] = [statement(), statement()];
         let mut grown = large.run(|| vec![7u8; MIB]);
         large.run(|| grown.reserve_exact(109 * MIB));

@@ -9,7 +9,8 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{ArrayRef, AsArray, Float64Array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
+use datafusion::arrow::buffer::NullBuffer;
 use datafusion::arrow::compute::kernels::numeric::{add, div, mul, rem, sub};
 use datafusion::arrow::compute::{cast, try_binary};
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type};
@@ -33,6 +34,9 @@ fn compute(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     if kind.is_floating() {
         return floats(&args, name).map(ColumnarValue::Array);
     }
+    if let Some(results) = short_decimals(&args, name) {
+        return Ok(ColumnarValue::Array(results));
+    }
     let kernel = match name {
         "plus" => add,
         "minus" => sub,
@@ -45,6 +49,51 @@ fn compute(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
         let Some(decimals) = result.as_primitive_opt::<Decimal128Type>() else { return Ok(result) };
         Ok(Arc::new(decimals.clone().with_data_type(kind.clone())))
     })
+}
+
+/// The sum, difference or product of decimals whose digits fit in 64 bits. Their results cannot overflow 128 bits, so this
+/// is several times as fast as Arrow's kernel, which checks each step. `None` for all other operands.
+fn short_decimals(args: &ScalarFunctionArgs, name: &str) -> Option<ArrayRef> {
+    let DataType::Decimal128(_, scale) = *args.return_type() else { return None };
+    let operand = |at: usize| args.args[at].to_array(1).ok()?.as_primitive_opt::<Decimal128Type>().cloned();
+    let both = [operand(0)?, operand(1)?];
+    let unit = |at: usize| Some(i128::from(10_i64.checked_pow(u32::try_from(scale - both[at].scale()).ok()?)?));
+
+    let results = match name {
+        "times" if both[0].scale() + both[1].scale() == scale => combine(&both, i128::wrapping_mul),
+        "plus" | "minus" => {
+            let left_unit = unit(0)?;
+            let right_unit = if name == "plus" { unit(1)? } else { -unit(1)? };
+            combine(&both, |left, right| left.wrapping_mul(left_unit).wrapping_add(right.wrapping_mul(right_unit)))
+        }
+        _ => None,
+    };
+    Some(Arc::new(results?.with_data_type(args.return_type().clone())))
+}
+
+/// One of the operands can be a constant. `None` if a value has more than 64 bits.
+fn combine([left, right]: &[Decimal128Array; 2], compute: impl Fn(i128, i128) -> i128) -> Option<Decimal128Array> {
+    let mut are_short = true;
+    let mut each = |(left, right): (&i128, &i128)| {
+        let short = [*left as i64 as i128, *right as i64 as i128];
+        are_short &= short == [*left, *right];
+        compute(short[0], short[1])
+    };
+
+    let (results, nulls) = match (&left.values()[..], &right.values()[..]) {
+        ([_], [_]) => return None,
+        ([constant], values) if left.is_valid(0) => {
+            (Vec::from_iter(values.iter().map(|value| each((constant, value)))), right.nulls().cloned())
+        }
+        (values, [constant]) if right.is_valid(0) => {
+            (Vec::from_iter(values.iter().map(|value| each((value, constant)))), left.nulls().cloned())
+        }
+        (first, second) if first.len() == second.len() => {
+            (Vec::from_iter(first.iter().zip(second).map(each)), NullBuffer::union(left.nulls(), right.nulls()))
+        }
+        _ => return None,
+    };
+    are_short.then(|| Decimal128Array::new(results.into(), nulls))
 }
 
 /// A double has enough digits that rounding its result to a `real` gives the result of `real` arithmetic.

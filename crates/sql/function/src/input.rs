@@ -67,7 +67,7 @@ fn uuid_in(values: &ArrayRef) -> Result<ArrayRef> {
 }
 
 /// Whether the text already has the form in which a UUID is stored: lower case, with the usual four hyphens.
-fn is_stored_uuid(text: &str) -> bool {
+pub(crate) fn is_stored_uuid(text: &str) -> bool {
     const FORM: &[u8; 36] = b"00000000-0000-0000-0000-000000000000";
     let fits = |byte: u8, form: u8| if form == b'-' { byte == b'-' } else { matches!(byte, b'0'..=b'9' | b'a'..=b'f') };
     // Without an early return, the compiler compares many bytes at once.

@@ -9,13 +9,14 @@
 
 mod build;
 mod edit;
+mod key_path;
 mod order;
 mod path;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, StringBuilder};
+use datafusion::arrow::array::{ArrayRef, BooleanArray, StringBuilder};
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{JSON_NESTING_MAX, Json, JsonKey, JsonText};
 
@@ -23,6 +24,7 @@ use crate::overloads::{Answer, Batch, Datum, FunctionTable, Kernels, RESULT_BYTE
 use crate::patterns::{Recent, cached};
 use crate::work_limit::check_interruption;
 pub(super) use build::check_keys;
+pub use key_path::KeyPath;
 pub(super) use order::key as order_key;
 
 /// A kernel cannot be interrupted, so it leaves a longer path to the body of its function.
@@ -198,10 +200,13 @@ fn get<'a>(row: &Row<'a>, find: impl Fn(JsonText<'a>) -> Option<JsonText<'a>>) -
 }
 
 fn get_all<'a>(batch: &Batch<'a>, find: impl Fn(JsonText<'a>) -> Option<JsonText<'a>>) -> Option<ArrayRef> {
-    let output = Output::of(&batch.first);
-    let mut results = StringBuilder::with_capacity(batch.texts(0)?.len(), 0);
-    for document in documents(batch)? {
-        let result = document.and_then(&find).and_then(|found| output.text(found));
+    collect_parts(documents(batch)?.map(|document| document.and_then(&find)), Output::of(&batch.first))
+}
+
+fn collect_parts<'a>(parts: impl Iterator<Item = Option<JsonText<'a>>>, output: Output) -> Option<ArrayRef> {
+    let mut results = StringBuilder::with_capacity(parts.size_hint().0, 0);
+    for part in parts {
+        let result = part.and_then(|found| output.text(found));
         // A number can become longer when it is normalized. The body reports results that are too large.
         if results.values_slice().len() + result.as_ref().map_or(0, |text| text.len()) > RESULT_BYTES_MAX {
             return None;

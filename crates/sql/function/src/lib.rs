@@ -17,6 +17,7 @@
 //! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
 //! - JSON and arrays: `json` and `expand_array`.
 //! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
+//! - The forms in which a scan can return texts, uuids and numbers: `forms`.
 //! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
 //! - What enums, ranges, `hstore`, network addresses and vectors allow: `captured_types`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
@@ -37,6 +38,7 @@ mod corrected;
 mod error;
 mod expand_array;
 mod fields;
+mod forms;
 mod input;
 mod javascript;
 mod json;
@@ -85,8 +87,10 @@ pub use daybook_javascript::{Output, Script, ScriptDefinition, ValueKind};
 pub use error::{external, failure};
 pub use expand_array::{positions, rectangular};
 pub use fields::{STAND_IN, jsonb_field, uuid_field};
+pub use forms::Form;
 pub use input::{bytea_of_text, uuid_input};
 pub use javascript::ScriptFunction;
+pub use json::KeyPath;
 pub use keys::{
     chosen_by_key, comparison_key, exact_key, float_of_sortable, has_key, has_sort_key, interval_of_sortable,
     representative, representative_in_set, row_hash, sort_key, sortable_float, sortable_interval, sorted_elements,
@@ -96,7 +100,7 @@ pub use large_constants::{bound_constants, large_constant_bytes, piece_rows};
 pub use lengths::PADDED_KEY;
 pub use number_casts::number_cast;
 pub use numbers::round_to_even;
-pub use numeric::{numeric_call, sum_of_array};
+pub use numeric::{numeric_call, numeric_operation, numeric_order, packed_numeric_call, sum_of_array};
 pub use optional::{UNTYPED, optional, single_outer_row, single_row};
 pub use overloads::{
     Parameter, Type, adds_time_zone, argument_types, bind, check_texts, function as overloaded, move_to_utc,

@@ -14,9 +14,9 @@ use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef, Fl
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, Signature, Volatility, lit};
 use daybook_text::sqlstate;
-use daybook_value::{NUMERIC, Numeric, NumericError, Rounding, SmallNumeric};
+use daybook_value::{NUMERIC, Numeric, NumericError, PACKED_NUMERIC, Rounding, SmallNumeric, unpack_numerics};
 
-use crate::small_numerics::SmallNumerics;
+use crate::small_numerics::{Results, SmallNumerics};
 use crate::{Function, failure};
 
 /// An expression that converts a number, or each element of an array, to the type `to`.
@@ -43,6 +43,7 @@ pub(crate) fn numerics_of(values: &ArrayRef) -> Result<Vec<Option<Numeric>>> {
         kind if *kind == NUMERIC => {
             values.as_binary::<i64>().iter().map(|bytes| bytes.map(Numeric::decode).transpose()).collect()
         }
+        kind if *kind == PACKED_NUMERIC => return numerics_of(&unpack_numerics(values.as_binary_view())),
         DataType::Decimal128(_, scale) => Ok(values
             .as_primitive::<Decimal128Type>()
             .iter()
@@ -119,7 +120,9 @@ fn convert(values: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
             map_elements(values, item, &|values| convert(values, item.data_type()))
         }
         (DataType::Utf8, _) if *to == NUMERIC => numerics_of_texts(values.as_string()),
-        _ if *to == NUMERIC => match SmallNumerics::of(values).and_then(|small| small.map(values.len(), Some)) {
+        _ if *to == NUMERIC => match SmallNumerics::of(values)
+            .and_then(|small| small.map(Results { rows: values.len(), data_type: to }, Some))
+        {
             Some(numbers) => Ok(numbers),
             None => numeric_array(&numerics_of(values)?),
         },

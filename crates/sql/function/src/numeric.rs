@@ -12,21 +12,25 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray};
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Result, internal_err};
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Int8Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, Signature, Volatility, lit};
 use daybook_text::sqlstate;
 use daybook_value::Rounding::{Down, Nearest, TowardZero, Up};
-use daybook_value::{NUMERIC, Numeric, NumericError, SmallNumeric};
+use daybook_value::{NUMERIC, Numeric, NumericError, PACKED_NUMERIC, SmallNumeric, unpack_numerics};
 
 use crate::builder::Returns;
 use crate::number_casts::{numeric_array, numeric_failure, numerics_of};
-use crate::small_numerics::SmallNumerics;
+use crate::small_numerics::{Results, SmallNumerics};
 use crate::work_limit::check_interruption;
-use crate::{Function, STAND_IN, external, failure};
+use crate::{Form, Function, STAND_IN, external, failure};
 
 /// The factorial of the next number has too many digits.
 const FACTORIAL_MAX: i128 = 32_177;
+
+const PREFIX: &str = "numeric_";
+const PACKED_PREFIX: &str = "packed_";
 
 /// Declares to the planner the functions that DataFusion lacks for decimals. The typing pass replaces their calls.
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -61,10 +65,53 @@ pub fn numeric_call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     if arguments.is_empty() {
         return Err(failure(sqlstate::UNDEFINED_FUNCTION, format!("function {name} requires arguments")));
     }
-    let signature = Signature::variadic_any(Volatility::Immutable);
-    let mut function = Function::new("", signature, |_, _| Ok(field(NUMERIC)), each_row).with_setting(name);
-    function.name = format!("numeric_{name}").into();
-    Ok(function.build().call(arguments))
+    Ok(operation(PREFIX, name, |_, _| Ok(field(NUMERIC))).call(arguments))
+}
+
+/// Like [`numeric_call`], with a result in the form [`Form::Number`].
+pub fn packed_numeric_call(name: &str, arguments: Vec<Expr>) -> Expr {
+    operation(PACKED_PREFIX, name, |_, _| Ok(field(PACKED_NUMERIC))).call(arguments)
+}
+
+/// The `name` with which one of the two functions above has made this call. It also accepts packed arguments.
+pub fn numeric_operation(call: &ScalarFunction) -> Option<&str> {
+    let function = call.func.inner().downcast_ref::<Function>()?;
+    let name = function.name.strip_prefix(PREFIX).or_else(|| function.name.strip_prefix(PACKED_PREFIX))?;
+    (name == function.setting).then_some(name)
+}
+
+fn operation(prefix: &str, name: &str, returns: Returns) -> Arc<ScalarUDF> {
+    let mut function = Function::new("", Signature::variadic_any(Volatility::Immutable), returns, each_row);
+    function.name = format!("{prefix}{name}").into();
+    function.with_setting(name).build()
+}
+
+/// -1, 0 or 1, as the `packed` number is below, at or above the constant with this sort `key`.
+pub fn numeric_order(packed: Expr, key: Vec<u8>) -> Expr {
+    let signature = Signature::any(2, Volatility::Immutable);
+    let function = Function::new(
+        "order_of_numeric",
+        signature,
+        |_, _| Ok(field(DataType::Int8)),
+        |args, _| {
+            let ColumnarValue::Scalar(ScalarValue::Binary(Some(key))) = &args.args[1] else {
+                return internal_err!("a number is compared with a constant");
+            };
+            let numbers = args.args[0].to_array(args.number_rows)?;
+
+            // A key lacks only the scale, and any scale that has room for its digits will do.
+            let constant = (0..=u8::MAX).find_map(|scale| SmallNumeric::decode(&[&key[..], &[0, scale]].concat()));
+            let small = SmallNumerics::of(&numbers).zip(constant);
+            let orders =
+                small.and_then(|(small, constant)| small.convert::<Int8Type>(|own| Some(own.compare(constant)? as i8)));
+            let orders = orders.unwrap_or_else(|| {
+                let encoded = unpack_numerics(numbers.as_binary_view());
+                encoded.as_binary::<i64>().iter().map(|own| Some(Numeric::key(own?).cmp(key) as i8)).collect()
+            });
+            Ok(ColumnarValue::Array(Arc::new(orders)))
+        },
+    );
+    function.build().call(vec![packed, lit(key)])
 }
 
 /// The sum of the elements that are not NULL.
@@ -88,7 +135,9 @@ pub fn sum_of_array(array: Expr) -> Expr {
 fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
     // A constant is read once.
     let arguments = args.args.iter().map(|value| value.to_array(1)).collect::<Result<Vec<_>>>()?;
-    if let Some(results) = evaluate_small(name, &arguments, args.number_rows) {
+    if let Some(results) =
+        evaluate_small(name, &arguments, Results { rows: args.number_rows, data_type: args.return_type() })
+    {
         return Ok(ColumnarValue::Array(results));
     }
 
@@ -101,29 +150,31 @@ fn each_row(args: ScalarFunctionArgs, name: &str) -> Result<ColumnarValue> {
         values.extend(columns.iter().filter_map(|column| column[row.min(column.len() - 1)].as_ref()));
         results.push(if values.len() < columns.len() { None } else { evaluate(name, &values)? });
     }
-    numeric_array(&results).map(ColumnarValue::Array)
+    let encoded = numeric_array(&results)?;
+    let is_packed = *args.return_type() == PACKED_NUMERIC;
+    Ok(ColumnarValue::Array(if is_packed { Form::Number.pack(&encoded)? } else { encoded }))
 }
 
 /// Computes the frequent operations for a whole batch. Returns `None` if [`evaluate`] must compute it.
-fn evaluate_small(name: &str, arguments: &[ArrayRef], rows: usize) -> Option<ArrayRef> {
+fn evaluate_small(name: &str, arguments: &[ArrayRef], results: Results<'_>) -> Option<ArrayRef> {
     let to_scale = |value: SmallNumeric| i32::try_from(value.unscaled(0)?).ok();
     let columns = arguments.iter().map(SmallNumerics::of).collect::<Option<Vec<_>>>()?;
     match (name, &columns[..]) {
-        ("plus", [a, b]) => a.zip(b, rows, SmallNumeric::plus),
-        ("minus", [a, b]) => a.zip(b, rows, SmallNumeric::minus),
-        ("times", [a, b]) => a.zip(b, rows, SmallNumeric::times),
-        ("divided", [a, b]) => a.zip(b, rows, SmallNumeric::divided),
-        ("remainder", [a, b]) => a.zip(b, rows, SmallNumeric::remainder),
-        ("div", [a, b]) => a.zip(b, rows, |a, b| a.quotient(b, 0, TowardZero)),
-        ("square", [a]) => a.map(rows, |a| a.times(a)),
-        ("negate", [a]) => a.map(rows, SmallNumeric::negated),
-        ("abs", [a]) => a.map(rows, SmallNumeric::abs),
-        ("round", [a]) => a.map(rows, |a| a.round(0, Nearest)),
-        ("round", [a, b]) => a.zip(b, rows, |a, b| a.round(to_scale(b)?, Nearest)),
-        ("trunc", [a]) => a.map(rows, |a| a.round(0, TowardZero)),
-        ("trunc", [a, b]) => a.zip(b, rows, |a, b| a.round(to_scale(b)?, TowardZero)),
-        ("ceil", [a]) => a.map(rows, |a| a.round(0, Up)),
-        ("floor", [a]) => a.map(rows, |a| a.round(0, Down)),
+        ("plus", [a, b]) => a.zip(b, results, SmallNumeric::plus),
+        ("minus", [a, b]) => a.zip(b, results, SmallNumeric::minus),
+        ("times", [a, b]) => a.zip(b, results, SmallNumeric::times),
+        ("divided", [a, b]) => a.zip(b, results, SmallNumeric::divided),
+        ("remainder", [a, b]) => a.zip(b, results, SmallNumeric::remainder),
+        ("div", [a, b]) => a.zip(b, results, |a, b| a.quotient(b, 0, TowardZero)),
+        ("square", [a]) => a.map(results, |a| a.times(a)),
+        ("negate", [a]) => a.map(results, SmallNumeric::negated),
+        ("abs", [a]) => a.map(results, SmallNumeric::abs),
+        ("round", [a]) => a.map(results, |a| a.round(0, Nearest)),
+        ("round", [a, b]) => a.zip(b, results, |a, b| a.round(to_scale(b)?, Nearest)),
+        ("trunc", [a]) => a.map(results, |a| a.round(0, TowardZero)),
+        ("trunc", [a, b]) => a.zip(b, results, |a, b| a.round(to_scale(b)?, TowardZero)),
+        ("ceil", [a]) => a.map(results, |a| a.round(0, Up)),
+        ("floor", [a]) => a.map(results, |a| a.round(0, Down)),
         _ => None,
     }
 }

@@ -6,24 +6,43 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, LargeBinaryArray, PrimitiveArray};
-use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
+use datafusion::arrow::array::{
+    Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryViewArray, LargeBinaryArray, PrimitiveArray,
+};
+use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Int64Type};
-use daybook_value::{NUMERIC, SmallNumeric};
+use daybook_value::{NUMERIC, PACKED_NUMERIC, SmallNumeric, pack_numerics};
 
 /// The size of an encoded price.
 const USUAL_BYTES: usize = 14;
 
 pub(crate) struct SmallNumerics {
     /// A NULL has any value here. A constant has one value for all rows.
-    values: Vec<SmallNumeric>,
+    values: Values,
     nulls: Option<NullBuffer>,
+}
+
+enum Values {
+    Decoded(Vec<SmallNumeric>),
+    Views(ScalarBuffer<u128>),
+}
+
+/// The number and the type of the results, which is `NUMERIC` or `PACKED_NUMERIC`.
+#[derive(Clone, Copy)]
+pub(crate) struct Results<'a> {
+    pub rows: usize,
+    pub data_type: &'a DataType,
 }
 
 impl SmallNumerics {
     /// Reads integers or exact numbers. Returns `None` for another type, and if a number is not small.
     pub fn of(column: &ArrayRef) -> Option<Self> {
+        let nulls = column.nulls().filter(|nulls| nulls.null_count() > 0).cloned();
+        if let Some(packed) = column.as_binary_view_opt() {
+            return Some(Self { values: Values::Views(packed.views().clone()), nulls });
+        }
+
         let mut values = Vec::with_capacity(column.len());
         match column.data_type() {
             kind if *kind == NUMERIC => {
@@ -43,23 +62,27 @@ impl SmallNumerics {
             }
             _ => return None,
         }
-        Some(Self { values, nulls: column.nulls().filter(|nulls| nulls.null_count() > 0).cloned() })
+        Some(Self { values: Values::Decoded(values), nulls })
     }
 
     /// Computes a `numeric` from each value.
-    pub fn map(&self, rows: usize, compute: impl Fn(SmallNumeric) -> Option<SmallNumeric>) -> Option<ArrayRef> {
-        encoded(rows, self.nulls(rows), |row| compute(self.value(row)))
+    pub fn map(
+        &self,
+        results: Results<'_>,
+        compute: impl Fn(SmallNumeric) -> Option<SmallNumeric>,
+    ) -> Option<ArrayRef> {
+        results.collect(self.nulls(results.rows), |row| compute(self.value(row)?))
     }
 
     /// Computes a `numeric` from the values of two columns.
     pub fn zip(
         &self,
         other: &Self,
-        rows: usize,
+        results: Results<'_>,
         compute: impl Fn(SmallNumeric, SmallNumeric) -> Option<SmallNumeric>,
     ) -> Option<ArrayRef> {
-        let nulls = NullBuffer::union(self.nulls(rows).as_ref(), other.nulls(rows).as_ref());
-        encoded(rows, nulls, |row| compute(self.value(row), other.value(row)))
+        let nulls = NullBuffer::union(self.nulls(results.rows).as_ref(), other.nulls(results.rows).as_ref());
+        results.collect(nulls, |row| compute(self.value(row)?, other.value(row)?))
     }
 
     /// Converts each value to a type of a fixed size.
@@ -67,15 +90,20 @@ impl SmallNumerics {
         &self,
         convert: impl Fn(SmallNumeric) -> Option<T::Native>,
     ) -> Option<PrimitiveArray<T>> {
-        let mut results = Vec::with_capacity(self.values.len());
-        for (row, value) in self.values.iter().enumerate() {
-            results.push(if is_valid(self.nulls.as_ref(), row) { convert(*value)? } else { T::Native::default() });
-        }
+        let rows = match &self.values {
+            Values::Decoded(values) => values.len(),
+            Values::Views(views) => views.len(),
+        };
+        let results = each_valid(rows, self.nulls.as_ref(), |row| convert(self.value(row)?))?;
         Some(PrimitiveArray::new(results.into(), self.nulls.clone()))
     }
 
-    fn value(&self, row: usize) -> SmallNumeric {
-        self.values[if self.values.len() == 1 { 0 } else { row }]
+    #[inline(always)]
+    fn value(&self, row: usize) -> Option<SmallNumeric> {
+        match &self.values {
+            Values::Decoded(values) => Some(values[row.min(values.len() - 1)]),
+            Values::Views(views) => SmallNumeric::of_view(views[row.min(views.len() - 1)]),
+        }
     }
 
     fn nulls(&self, rows: usize) -> Option<NullBuffer> {
@@ -83,23 +111,39 @@ impl SmallNumerics {
     }
 }
 
-fn is_valid(nulls: Option<&NullBuffer>, row: usize) -> bool {
-    nulls.is_none_or(|nulls| nulls.is_valid(row))
+impl Results<'_> {
+    fn collect(self, nulls: Option<NullBuffer>, compute: impl Fn(usize) -> Option<SmallNumeric>) -> Option<ArrayRef> {
+        let is_packed = *self.data_type == PACKED_NUMERIC;
+        if is_packed && let Some(views) = each_valid(self.rows, nulls.as_ref(), |row| compute(row)?.view()) {
+            return Some(Arc::new(BinaryViewArray::new(views.into(), Vec::new(), nulls)));
+        }
+
+        let mut bytes = Vec::with_capacity(self.rows * USUAL_BYTES);
+        let mut offsets = Vec::with_capacity(self.rows + 1);
+        offsets.push(0);
+        for row in 0..self.rows {
+            if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
+                compute(row)?.encode(&mut bytes);
+            }
+            offsets.push(bytes.len() as i64);
+        }
+        let encoded = LargeBinaryArray::new(OffsetBuffer::new(offsets.into()), bytes.into(), nulls);
+        Some(if is_packed { pack_numerics(&encoded) } else { Arc::new(encoded) })
+    }
 }
 
-fn encoded(
+/// The result for each row, and the default for a NULL.
+#[inline(always)]
+fn each_valid<T: Default + Clone>(
     rows: usize,
-    nulls: Option<NullBuffer>,
-    compute: impl Fn(usize) -> Option<SmallNumeric>,
-) -> Option<ArrayRef> {
-    let mut bytes = Vec::with_capacity(rows * USUAL_BYTES);
-    let mut offsets = Vec::with_capacity(rows + 1);
-    offsets.push(0);
-    for row in 0..rows {
-        if is_valid(nulls.as_ref(), row) {
-            compute(row)?.encode(&mut bytes);
+    nulls: Option<&NullBuffer>,
+    compute: impl Fn(usize) -> Option<T>,
+) -> Option<Vec<T>> {
+    let mut results = vec![T::default(); rows];
+    for (row, result) in results.iter_mut().enumerate() {
+        if nulls.is_none_or(|nulls| nulls.is_valid(row)) {
+            *result = compute(row)?;
         }
-        offsets.push(bytes.len() as i64);
     }
-    Some(Arc::new(LargeBinaryArray::new(OffsetBuffer::new(offsets.into()), bytes.into(), nulls)))
+    Some(results)
 }

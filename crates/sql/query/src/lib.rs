@@ -116,6 +116,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::print::printed_query;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
+pub use physical::compact_forms::{ScanValue, ScanValues, Variant};
 pub use physical::join_order::{JoinChooser, JoinStep, order_joins, rows_into_joins};
 pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
 pub use physical::with_bounded_windows;

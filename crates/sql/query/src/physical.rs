@@ -1,12 +1,15 @@
 //! Turns an optimized logical plan into a physical plan, whose operators DataFusion can execute.
 //!
-//! It first plans the scans, because their statistics decide the order of joins. DataFusion's planner and its physical
+//! It first plans the scans, because their statistics decide the order of joins, and they can return *compact forms* of
+//! their columns. DataFusion's planner and its physical
 //! rules then run, some of them replaced because they can change a result. Finally, scans get *hints*, through which a
 //! running sort or join tells them which rows it does not need, and joins become able to continue on disk. A
 //! materialized view has no physical plan, and uses only `join_order`.
 
+pub(crate) mod compact_forms;
 pub(crate) mod join_order;
 mod late_columns;
+mod row_windows;
 pub(crate) mod scan_hints;
 pub(crate) mod scans;
 mod spilling_join;
@@ -76,9 +79,9 @@ pub(crate) async fn plan(state: &SessionState, optimized: &LogicalPlan) -> Resul
     }
 
     let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(SharedPlanner::default())]);
-    let plan = with_bounded_windows(plan, WindowResults::Streamed)?;
+    let plan = with_bounded_windows(compact_forms::apply(plan)?, WindowResults::Streamed)?;
     let plan = scan_hints::add(planner.create_physical_plan(&plan, &*state).await?)?;
-    spilling_join::wrap(plan, largest_scan.unwrap_or(0))
+    spilling_join::wrap(row_windows::replace(plan)?, largest_scan.unwrap_or(0))
 }
 
 /// Applies [`bounded_window`] to all window functions of `plan`.

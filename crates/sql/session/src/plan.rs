@@ -124,11 +124,12 @@ pub(crate) struct Plans {
 #[derive(Debug)]
 struct CachedPlan {
     /// Keeps the statement alive, so that its address is not reused.
-    _statement: Arc<Kind>,
+    statement: Arc<Kind>,
     given: Vec<Option<DataType>>,
     definitions: Arc<SqlCatalog>,
     planned: Arc<Planned>,
     used: u64,
+    is_offered: bool,
 }
 
 impl Default for Plans {
@@ -170,6 +171,20 @@ impl Plans {
         Some(Arc::clone(&cached.planned))
     }
 
+    /// Lets [`Self::statement_with`] find `statement`, which is a client's query as it was written.
+    pub fn offer(&mut self, statement: &Arc<Kind>) {
+        self.kept.entry(address(statement)).and_modify(|cached| cached.is_offered = true);
+    }
+
+    /// An earlier statement with this text that has a cached plan, for exactly the `given` parameter types if they are set.
+    pub fn statement_with(&self, text: &str, given: Option<&[Option<DataType>]>) -> Option<&Arc<Kind>> {
+        let fits = |cached: &&CachedPlan| {
+            let has_text = matches!(&*cached.statement, Kind::Query(query) if query.text == text);
+            cached.is_offered && has_text && given.is_none_or(|given| cached.given == given)
+        };
+        self.kept.values().find(fits).map(|cached| &cached.statement)
+    }
+
     pub fn put(
         &mut self,
         statement: &Arc<Kind>,
@@ -183,11 +198,12 @@ impl Plans {
             self.kept.remove(&oldest);
         }
         let cached = CachedPlan {
-            _statement: Arc::clone(statement),
+            statement: Arc::clone(statement),
             given: given.to_vec(),
             definitions: Arc::clone(definitions),
             planned: Arc::clone(planned),
             used: self.clock,
+            is_offered: false,
         };
         self.kept.insert(address(statement), cached);
     }
@@ -274,13 +290,13 @@ pub(crate) fn plan(
         let open = plans.clone().try_map(|plan| with_clock_parameter(plan, parameters.len())).ok()?;
         let optimized = context.optimize(&open.joined).ok()?;
         let clock = DataType::Timestamp(TimeUnit::Microsecond, Some(names.settings.time_zone().into()));
-        let short = compile(&optimized, &open, Some(clock)).ok()?;
+        let short = compile(&optimized, &open, Some(clock)).map(Arc::new);
         Some((optimized, short))
     };
     let open_clock =
         (calls.has_now && names.is_cached && !matches!(reuse, Reuse::Never)).then(with_open_clock).flatten();
     let (plan, operators) = match open_clock {
-        Some((optimized, short)) => (optimized, Operators::AwaitingClock(plans.joined.clone(), Arc::new(short))),
+        Some((optimized, short)) => (optimized, Operators::AwaitingClock(plans.joined.clone(), short)),
         None => {
             if calls.has_now {
                 reuse = Reuse::Never;

@@ -96,6 +96,11 @@ impl Shape {
         Some(Self { key: key(&text[start..end], &constants), constants, bytes: start..end, tokens })
     }
 
+    /// The statement in the `text` that has this shape.
+    pub fn statement<'t>(&self, text: &'t str) -> &'t str {
+        &text[self.bytes.clone()]
+    }
+
     /// The index and the value of the constant at this `byte` of the `statement`, if the parser has read the same there.
     pub fn find(&self, statement: &str, byte: usize, parsed: &Value) -> Option<(usize, ScalarValue)> {
         let at = self.constants.binary_search_by_key(&byte, |constant| constant.bytes.start).ok()?;
@@ -137,8 +142,16 @@ impl ShapedQuery {
 
     /// The query with its constants, and the statement under which a session caches its plan.
     pub fn written(&self) -> Result<(&Arc<Kind>, &QueryStatement), SqlError> {
+        self.written_or(|| None)
+    }
+
+    /// Like [`Self::written`]. Unless the text has been parsed, `earlier` can supply another statement with the same text.
+    pub fn written_or(
+        &self,
+        earlier: impl FnOnce() -> Option<Arc<Kind>>,
+    ) -> Result<(&Arc<Kind>, &QueryStatement), SqlError> {
         let parse = || QueryStatement::from_text(&self.text).map(|query| Arc::new(Kind::Query(query)));
-        let kind = self.written.get_or_init(parse).as_ref().map_err(SqlError::clone)?;
+        let kind = self.written.get_or_init(|| earlier().map_or_else(parse, Ok)).as_ref().map_err(SqlError::clone)?;
         let Kind::Query(query) = &**kind else { unreachable!("only a query gets a shape") };
         Ok((kind, query))
     }

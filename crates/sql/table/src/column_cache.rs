@@ -18,7 +18,8 @@
 //! - The chunks of one relation: `set`.
 //! - Writing: `worker` is the background thread, `pacing` slows it, and `writer` encodes a chunk.
 //! - The contents of a file: `stored_types`, `summary` and `bloom`.
-//! - Reading: `scan`, `chunk` and `pages`. `statistics` has the estimates for the planner.
+//! - Reading: `scan`, `chunk` and `pages`. `hot` keeps columns in memory, and `extremes` answers from summaries.
+//!   `statistics` has the estimates for the planner.
 //! - Which chunks and rows a scan skips: `condition`, which compares values in the form of `key`.
 
 mod bloom;
@@ -26,7 +27,9 @@ mod cache;
 mod chunk;
 mod condition;
 mod error;
+mod extremes;
 mod files;
+mod hot;
 mod key;
 mod options;
 mod pacing;

@@ -55,7 +55,9 @@ pub use interval_input::{Unit, interval_of_text};
 pub use json_shape::JsonShape;
 pub use jsonb::{JSON_NESTING_MAX, Json, JsonKey, JsonText, write_json_string};
 pub use number::decimal_text;
-pub use numeric::{NUMERIC, Numeric, NumericError, NumericSum, Rounding, SmallNumeric};
+pub use numeric::{
+    NUMERIC, Numeric, NumericError, NumericSum, PACKED_NUMERIC, Rounding, SmallNumeric, pack_numerics, unpack_numerics,
+};
 pub use pg_type::{PG_TYPE_KEY, VARCHAR_KEY, data_type_of, type_modifier, type_of_field, type_size};
 pub use row_json::{JsonRows, JsonStyle, write_json};
 pub use text::{uuid_text, write_text};

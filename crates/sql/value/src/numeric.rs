@@ -5,6 +5,7 @@
 //! The scale of a result follows PostgreSQL 15, because it decides where a quotient or a logarithm is rounded.
 
 mod encoding;
+mod packed;
 mod powers;
 mod small;
 mod sum;
@@ -16,6 +17,7 @@ use daybook_text::sqlstate;
 use num_bigint::{BigInt, Sign};
 use thiserror::Error;
 
+pub use packed::{PACKED_NUMERIC, pack_numerics, unpack_numerics};
 pub use small::SmallNumeric;
 pub use sum::NumericSum;
 

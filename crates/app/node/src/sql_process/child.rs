@@ -85,7 +85,7 @@ pub fn run_sql_process(start_log: impl FnOnce(&str) -> anyhow::Result<()>) -> an
     start_log(settings.log.level.as_str())?;
     prepare_process()?;
     daybook_account::enforce(process_limits(&settings, &start), failed_view, failed_user)?;
-    daybook_account::allow_overflow(&settings.data)?;
+    daybook_account::allow_overflow(&settings.data, settings.sql.overflow_bytes_max.0)?;
 
     // Scans in this process yield to the node's fsyncs. They read only the column cache, which exists to be read again,
     // so no limit makes them evict its pages from the page cache.
@@ -211,6 +211,8 @@ fn open_column_cache(settings: &Settings, shard: &ShardClient) -> anyhow::Result
     let boot = if settings.wal.sync == WalSync::Always { String::new() } else { daybook_membership::boot_id() };
     let options = CacheOptions {
         disk_bytes_max: settings.sql.column_cache_bytes_max.0,
+        memory_bytes_max: (settings.sql.column_memory_bytes_max.0 as usize)
+            .min(daybook_account::process_bytes_max() / 8),
         origin: format!("{} {boot}", env!("CARGO_PKG_VERSION")),
         ..match settings.sql.column_cache_test_rows {
             0 => CacheOptions::default(),

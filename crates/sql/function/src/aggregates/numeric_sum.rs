@@ -15,13 +15,13 @@ use datafusion::logical_expr::utils::format_state_name;
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility,
 };
-use daybook_value::{NUMERIC, Numeric, NumericError, NumericSum, SmallNumeric};
+use daybook_value::{NUMERIC, Numeric, NumericError, NumericSum, PACKED_NUMERIC, SmallNumeric, unpack_numerics};
 
 use crate::number_casts::numeric_failure;
 
 /// The dataflow recognizes this function by its name.
 pub static NUMERIC_SUM: LazyLock<Arc<AggregateUDF>> =
-    LazyLock::new(|| Arc::new(Sum(Signature::exact(vec![NUMERIC], Volatility::Immutable)).into()));
+    LazyLock::new(|| Arc::new(Sum(Signature::uniform(1, vec![NUMERIC, PACKED_NUMERIC], Volatility::Immutable)).into()));
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Sum(Signature);
@@ -68,7 +68,10 @@ impl Total {
 
 impl Accumulator for Total {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.add(&values[0], 1)
+        match values[0].as_binary_view_opt() {
+            Some(packed) => self.0.add_packed(packed).map_err(numeric_failure),
+            None => self.add(&values[0], 1),
+        }
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
@@ -126,23 +129,41 @@ impl GroupTotals {
     ) -> Result<()> {
         self.totals.resize(count, GroupTotal::Empty);
         for (bytes, group) in values.zip(groups) {
-            let Some(bytes) = bytes else { continue };
-            let total = &mut self.totals[*group];
-            match (&mut *total, SmallNumeric::decode(bytes)) {
-                (GroupTotal::Small(small), Some(value)) if let Some(sum) = small.plus(value) => *small = sum,
-                (GroupTotal::Empty, Some(value)) => *total = GroupTotal::Small(value),
-                (earlier, _) => {
-                    let value = Numeric::decode(bytes).map_err(numeric_failure)?;
-                    self.large_bytes += if matches!(earlier, GroupTotal::Large(_)) { 0 } else { bytes.len() };
-                    *total = GroupTotal::Large(match earlier {
-                        GroupTotal::Empty => value,
-                        GroupTotal::Small(small) => value.plus(&(*small).into()),
-                        GroupTotal::Large(large) => value.plus(large),
-                    });
-                }
-            }
+            bytes.into_iter().try_for_each(|bytes| self.add_encoded(*group, bytes))?;
         }
         Ok(())
+    }
+
+    #[inline]
+    fn add_encoded(&mut self, group: usize, bytes: &[u8]) -> Result<()> {
+        if !SmallNumeric::decode(bytes).is_some_and(|value| self.totals[group].add_small(value)) {
+            self.add_large(group, Numeric::decode(bytes).map_err(numeric_failure)?, bytes.len());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn add_large(&mut self, group: usize, value: Numeric, bytes: usize) {
+        let total = &mut self.totals[group];
+        self.large_bytes += if matches!(total, GroupTotal::Large(_)) { 0 } else { bytes };
+        *total = GroupTotal::Large(match total {
+            GroupTotal::Empty => value,
+            GroupTotal::Small(small) => value.plus(&(*small).into()),
+            GroupTotal::Large(large) => value.plus(large),
+        });
+    }
+}
+
+impl GroupTotal {
+    /// Returns false, and changes nothing, unless the new total is small.
+    #[inline]
+    fn add_small(&mut self, value: SmallNumeric) -> bool {
+        match self {
+            Self::Small(small) if let Some(sum) = small.plus(value) => *small = sum,
+            Self::Empty => *self = Self::Small(value),
+            _ => return false,
+        }
+        true
     }
 }
 
@@ -154,11 +175,28 @@ impl GroupsAccumulator for GroupTotals {
         filter: Option<&BooleanArray>,
         group_count: usize,
     ) -> Result<()> {
-        self.add(filtered(&values[0], filter)?.as_binary::<i64>().iter(), groups, group_count)
+        let values = filtered(&values[0], filter)?;
+        let Some(packed) = values.as_binary_view_opt() else {
+            return self.add(values.as_binary::<i64>().iter(), groups, group_count);
+        };
+
+        self.totals.resize(group_count, GroupTotal::Empty);
+        for (row, (view, group)) in
+            packed.views().iter().zip(groups).enumerate().filter(|(row, _)| packed.is_valid(*row))
+        {
+            match SmallNumeric::of_view(*view) {
+                Some(value) if self.totals[*group].add_small(value) => {}
+                Some(value) => self.add_large(*group, value.into(), size_of::<SmallNumeric>()),
+                None => self.add_encoded(*group, packed.value(row))?,
+            }
+        }
+        Ok(())
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        Ok(vec![cast(&filtered(&values[0], filter)?, &DataType::Binary)?])
+        let values = filtered(&values[0], filter)?;
+        let encoded = values.as_binary_view_opt().map_or_else(|| Arc::clone(&values), unpack_numerics);
+        Ok(vec![cast(&encoded, &DataType::Binary)?])
     }
 
     fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{ScanArgs, Session, TableProvider};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Result, Statistics, internal_datafusion_err};
+use datafusion::common::{DFSchema, Result, Statistics, internal_datafusion_err};
 use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::source::DataSourceExec;
 use datafusion::datasource::{TableType, provider_as_source, source_as_provider};
@@ -25,6 +25,7 @@ use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::future::{BoxFuture, ready};
 
+use super::compact_forms::ScanValues;
 use crate::walk::plan::on_plan;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -33,7 +34,10 @@ type Plan = Arc<dyn ExecutionPlan>;
 #[derive(Debug)]
 struct PlannedScan {
     provider: Arc<dyn TableProvider>,
+    schema: SchemaRef,
     plan: OnceLock<Plan>,
+    /// Whether the plan accepts [`ScanValues`].
+    has_variants: OnceLock<bool>,
     /// The statistics of the scan. They are computed only in a query with joins.
     statistics: OnceLock<Arc<Statistics>>,
 }
@@ -50,7 +54,7 @@ pub(super) async fn plan(state: &SessionState, plan: LogicalPlan) -> Result<Logi
             return Ok(Transformed::no(node));
         };
 
-        let planned = Arc::new(PlannedScan { provider, plan: OnceLock::new(), statistics: OnceLock::new() });
+        let planned = Arc::new(PlannedScan::new(provider.schema(), provider));
         scan.source = provider_as_source(Arc::clone(&planned) as _);
         // The node keeps its filters, because DataFusion runs only one of several subqueries with equal plans.
         let filters = unnormalize_cols(scan.filters.iter().cloned());
@@ -83,9 +87,38 @@ pub(crate) fn provider_address(scan: &TableScan) -> Option<*const ()> {
     Some(Arc::as_ptr(&provider.downcast_ref::<PlannedScan>()?.provider).cast())
 }
 
+/// Whether a scan in the result of [`plan`] can return the variants of its columns.
+pub(super) fn has_variants(scan: &TableScan) -> bool {
+    let accepts =
+        |own: &PlannedScan| *own.has_variants.get_or_init(|| own.with_values(ScanValues::default()).is_some());
+    source_as_provider(&scan.source).is_ok_and(|provider| provider.downcast_ref().is_some_and(accepts))
+}
+
+/// The same scan with other columns. It must have variants.
+pub(super) fn with_values(scan: TableScan, values: ScanValues) -> Result<TableScan> {
+    let provider = source_as_provider(&scan.source)?;
+    let changed = provider.downcast_ref::<PlannedScan>().and_then(|own| Some((own, own.with_values(values)?)));
+    let (own, plan) = changed.ok_or_else(|| internal_datafusion_err!("a scan has refused its variants"))?;
+
+    let projected_schema = Arc::new(DFSchema::try_from_qualified_schema(scan.table_name.clone(), &plan.schema())?);
+    let planned = PlannedScan::new(plan.schema(), Arc::clone(&own.provider));
+    planned.plan.get_or_init(|| plan);
+    Ok(TableScan { source: provider_as_source(Arc::new(planned)), projection: None, projected_schema, ..scan })
+}
+
+impl PlannedScan {
+    fn new(schema: SchemaRef, provider: Arc<dyn TableProvider>) -> Self {
+        Self { provider, schema, plan: OnceLock::new(), has_variants: OnceLock::new(), statistics: OnceLock::new() }
+    }
+
+    fn with_values(&self, values: ScanValues) -> Option<Plan> {
+        self.plan.get()?.with_new_state(Arc::new(values))
+    }
+}
+
 impl TableProvider for PlannedScan {
     fn schema(&self) -> SchemaRef {
-        self.provider.schema()
+        Arc::clone(&self.schema)
     }
 
     fn table_type(&self) -> TableType {

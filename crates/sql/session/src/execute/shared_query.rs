@@ -54,9 +54,7 @@ struct Candidate<'a> {
 pub(crate) fn parse(session: &SessionState, text: &str) -> Result<Vec<Statement>, SqlError> {
     let shape = session.settings.fast_path().then(|| Shape::of(text)).flatten();
     match shape {
-        Some(shape) if session.shared_plans.knows(&shape) || session.plans.shaped.knows(&shape) => {
-            Ok(vec![Statement::of_known_shape(text, shape)])
-        }
+        Some(shape) if is_known(session, text, &shape) => Ok(vec![Statement::of_known_shape(text, shape)]),
         shape => {
             let mut statements = Statement::split(text, &session.shared.options.source_kinds)?;
             if let (Some(shape), [only]) = (shape, &mut statements[..]) {
@@ -65,6 +63,21 @@ pub(crate) fn parse(session: &SessionState, text: &str) -> Result<Vec<Statement>
             Ok(statements)
         }
     }
+}
+
+fn is_known(session: &SessionState, text: &str, shape: &Shape) -> bool {
+    session.shared_plans.knows(shape)
+        || session.plans.shaped.knows(shape)
+        || session.plans.statement_with(shape.statement(text), None).is_some()
+}
+
+/// The query as it is written. If the session has planned the same text before, this is that statement, with its plan.
+fn written<'a>(
+    session: &SessionState,
+    shaped: &'a ShapedQuery,
+    given: &[Option<DataType>],
+) -> Result<(&'a Arc<Kind>, &'a QueryStatement), SqlError> {
+    shaped.written_or(|| session.plans.statement_with(&shaped.text, Some(given)).cloned())
 }
 
 pub(crate) fn describe(
@@ -82,8 +95,9 @@ pub(crate) fn describe(
         return Ok(Described { parameters: shared.client_parameters().to_vec(), schema });
     }
 
-    let (kind, query) = shaped.written()?;
+    let (kind, query) = written(session, shaped, given)?;
     let planned = plan_query(session, kind, query, given)?;
+    session.plans.offer(kind);
     if let (Some(candidate), Some(Found::Missing)) = (&candidate, found) {
         candidate.share(session, query, &planned);
     }
@@ -112,13 +126,14 @@ pub(crate) async fn select(
         return Ok(answer);
     }
 
-    let (kind, query) = shaped.written()?;
+    let (kind, query) = written(session, shaped, given)?;
     // If a shared plan has described the statement, the session has no plan of its own with those types yet. A plan for
     // the types of the values could have other columns.
     if shaped.described_with.get().is_some() && matches!(found, Some(Found::Plan(_))) {
         plan_query(session, kind, query, given)?;
     }
     let planned = planned_for_client(session, kind, query, parameters).await?;
+    session.plans.offer(kind);
     if let (Some(candidate), Some(Found::Missing)) = (&candidate, found)
         && let Some(shared) = candidate.share(session, query, &planned)
         && let Some(answer) = candidate.answer(session, &shared, parameters).await?

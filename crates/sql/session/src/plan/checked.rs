@@ -42,7 +42,7 @@ pub(crate) struct UncheckedPlan {
 pub(crate) enum Operators {
     Optimized(LogicalPlan, Result<Arc<ShortPlan>, Refusal>),
     /// The logical plan calls `now()`, so each execution that needs it must optimize it.
-    AwaitingClock(LogicalPlan, Arc<ShortPlan>),
+    AwaitingClock(LogicalPlan, Result<Arc<ShortPlan>, Refusal>),
     /// A plan for all queries of a shape.
     Shared(Result<Arc<ShortPlan>, Refusal>),
 }
@@ -90,8 +90,7 @@ impl UncheckedPlan {
 impl Operators {
     pub fn short(&self) -> Result<&Arc<ShortPlan>, &Refusal> {
         match self {
-            Self::Optimized(_, short) | Self::Shared(short) => short.as_ref(),
-            Self::AwaitingClock(_, short) => Ok(short),
+            Self::Optimized(_, short) | Self::AwaitingClock(_, short) | Self::Shared(short) => short.as_ref(),
         }
     }
 }

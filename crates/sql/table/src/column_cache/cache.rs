@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
 use datafusion::arrow::datatypes::SchemaRef;
@@ -83,8 +83,8 @@ impl ColumnCache {
         }
 
         let inner = Arc::new(CacheInner {
+            files: Arc::new(Files::new(dir, options.memory_bytes_max)),
             options: Arc::new(options),
-            files: Arc::new(Files::new(dir)),
             worker: Arc::default(),
             writing: Mutex::default(),
             sets: Mutex::default(),
@@ -234,9 +234,10 @@ impl CacheInner {
         if self.evict(is_older, fits) { Ok(()) } else { Err(CacheError::Full) }
     }
 
-    /// The periodic work: deletes the sets of dropped relations, and evicts chunks if the disk is nearly full. Records
+    /// The periodic work: drops unused hot columns, deletes the sets of dropped relations, and evicts chunks if the disk is nearly full. Records
     /// need the disk more than chunks do.
     pub fn check(&self) {
+        self.files.hot.drop_idle(Instant::now());
         self.remove_dropped();
         self.evict(|_| true, || self.disk_room().is_none_or(|room| room.free_bytes >= room.reserved_bytes / 2));
     }

@@ -1,4 +1,4 @@
-//! Reads a *chunk*: one immutable Parquet file of the column cache, with copies of some rows of a relation.
+//! A *chunk*: one immutable Parquet file of the column cache, with copies of some rows of a relation. `read` returns them.
 //!
 //! The file can be damaged or deleted at any time. So all pages of the wanted rows are loaded and verified before the
 //! first row is returned. After a failure, the chunk is removed, and the scan can still take the same rows from the log
@@ -11,6 +11,8 @@
 //! statistics, the position and the checksum of each column. The *stored* types are those that the columns have in
 //! Parquet.
 
+mod read;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,20 +20,18 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use datafusion::arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
-use datafusion::arrow::compute::{cast, take};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
-use datafusion::arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 use daybook_types::Lsn;
 use daybook_types::codec::{Codec, Reader};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 
+pub(crate) use self::read::{DICTIONARY_REPEATS_MIN, Wanted};
 use crate::column_cache::files::{Files, Size};
 use crate::column_cache::pages::Footer;
 use crate::column_cache::set::{Layout, SetInner};
-use crate::column_cache::stored_types::{is_stored_as, with_type};
 use crate::column_cache::summary::{ColumnSummary, Extent, Summary};
 use crate::column_cache::{CacheError, ChunkSet, bloom};
 
@@ -73,16 +73,6 @@ struct EarlierFile {
     sources: Vec<ColumnSource>,
 }
 
-/// What to read from a chunk.
-pub(crate) struct Wanted<'a> {
-    pub columns: &'a [usize],
-    /// The schema of the result.
-    pub schema: SchemaRef,
-    /// One bit for each row of the chunk, set if the row is wanted. `None` means all rows.
-    pub rows: Option<BooleanBuffer>,
-    pub batch_rows: usize,
-}
-
 impl Chunk {
     /// A number that identifies the chunk within this process.
     pub fn id(&self) -> u64 {
@@ -110,19 +100,6 @@ impl Chunk {
 
     pub fn bytes(&self) -> u64 {
         self.0.size.disk_bytes
-    }
-
-    /// Reads all rows of some columns of the set's schema, in the order in which they were written. Blocks.
-    ///
-    /// Damage is found before this returns, and removes the chunk from its set.
-    pub fn read(&self, columns: &[usize]) -> Result<Batches, CacheError> {
-        self.read_rows(columns, None)
-    }
-
-    /// Like [`Self::read`], for the rows whose bit is set. `None` means all.
-    pub(crate) fn read_rows(&self, columns: &[usize], rows: Option<BooleanBuffer>) -> Result<Batches, CacheError> {
-        let schema = Arc::new(self.layout()?.schema.project(columns)?);
-        self.read_wanted(Wanted { columns, schema, rows, batch_rows: BATCH_ROWS })
     }
 
     pub(crate) fn new(id: u64, summary: Summary, size: Size, set: &ChunkSet) -> Self {
@@ -176,54 +153,13 @@ impl Chunk {
         self.0.is_replaced.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn read_wanted(&self, wanted: Wanted<'_>) -> Result<Batches, CacheError> {
-        let Wanted { columns, schema, rows, batch_rows } = wanted;
-        assert!(rows.as_ref().is_none_or(|rows| rows.len() == self.rows()), "a selection has one bit for each row");
-
-        // Parquet returns each column once, in the order of the file.
-        let sources = Vec::from_iter(columns.iter().map(|column| self.source_of(*column)));
-        let mut pages = BTreeMap::new();
-        for (column, source) in columns.iter().zip(&sources) {
-            if let ColumnSource::Stored(in_file) = source {
-                pages.insert(*in_file, self.0.summary.columns[*column].pages);
-            }
-        }
-
-        let sorted = Vec::from_iter(pages.keys().copied());
-        let assemble = move |read: &[ArrayRef], count: usize| -> Result<RecordBatch, DataFusionError> {
-            let columns = sources.iter().zip(schema.fields()).map(|(source, field)| {
-                let values = match source {
-                    ColumnSource::Stored(at) => Arc::clone(&read[sorted.partition_point(|other| other < at)]),
-                    ColumnSource::Constant(value) => take(value, &UInt32Array::from_value(0, count), None)?,
-                };
-                let has_type = is_stored_as(field.data_type(), values.data_type());
-                if has_type { with_type(&values, field.data_type()) } else { cast(&values, field.data_type()) }
-            });
-            let columns = columns.collect::<Result<_, ArrowError>>()?;
-            let options = RecordBatchOptions::new().with_row_count(Some(count));
-            Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
-        };
-
-        let count = rows.as_ref().map_or(self.rows(), BooleanBuffer::count_set_bits);
-        if pages.is_empty() || count == 0 {
-            let starts = (0..count).step_by(batch_rows);
-            return Ok(Box::new(starts.map(move |start| assemble(&[], batch_rows.min(count - start)))));
-        }
-
-        let rows = rows.filter(|_| count < self.rows());
-        let batches = self.open(&pages, rows, batch_rows, Ok).inspect_err(|error| self.discard(error))?;
-        Ok(Box::new(batches.map(move |batch| {
-            let batch = batch?;
-            assemble(batch.columns(), batch.num_rows())
-        })))
-    }
-
     /// Reads `rows` of a column of texts, or all rows, as one array of the type `Dictionary(Int32, Utf8)` for each batch.
     /// `None` if the file has no such column.
     pub(crate) fn read_as_dictionary(
         &self,
         column: usize,
         rows: Option<BooleanBuffer>,
+        batch_rows: usize,
     ) -> Result<Option<ParquetRecordBatchReader>, CacheError> {
         let ColumnSource::Stored(in_file) = self.source_of(column) else { return Ok(None) };
         let is_text = |schema: &SchemaRef, at: usize| *schema.field(at).data_type() == DataType::Utf8;
@@ -232,7 +168,7 @@ impl Chunk {
         }
 
         let pages = BTreeMap::from([(in_file, self.0.summary.columns[column].pages)]);
-        let batches = self.open(&pages, rows, BATCH_ROWS, |footer| footer.with_dictionary(in_file));
+        let batches = self.open(&pages, rows, batch_rows, |footer| footer.with_dictionary(in_file));
         batches.inspect_err(|error| self.discard(error)).map(Some)
     }
 

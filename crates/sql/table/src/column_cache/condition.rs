@@ -2,7 +2,7 @@
 //!
 //! For example, `id BETWEEN 5 AND 9 AND lower(name) = 'ann'` becomes the [`Condition`] "`id` is in the range from 5 to
 //! 9". A *chunk* (one file of the column cache) knows the minimum and maximum of each column, and can have Bloom
-//! filters. [`Condition::may_match`] uses these to exclude whole chunks, and `rows` excludes rows within a chunk.
+//! filters. [`Condition::may_match`] uses these to exclude whole chunks, and `rows` and `hot` exclude rows within one.
 //! `filters` derives conditions from the plan, and `hints` from a running sort or join.
 //!
 //! Invariant: a condition is true for every row for which the filters are true. It can be true for other rows too, because
@@ -10,10 +10,18 @@
 
 mod filters;
 mod hints;
+mod hot;
+mod key_filter;
 mod rows;
+
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicUsize;
+
+use daybook_function::Form;
 
 pub(crate) use self::filters::evaluate;
 pub(crate) use self::hints::Hint;
+use self::key_filter::{KeyFilter, number_of};
 pub(crate) use self::rows::select;
 use crate::column_cache::Chunk;
 use crate::column_cache::key::Key;
@@ -45,6 +53,19 @@ pub(crate) struct Ranges {
     includes_null: bool,
     /// Whether few rows are known to match, however wide the ranges are.
     is_rare: bool,
+    /// It is made when it is first needed.
+    points: OnceLock<Option<KeyFilter>>,
+    /// Set if the value must also be a key of a join.
+    join: Option<JoinFilter>,
+}
+
+#[derive(Debug)]
+struct JoinFilter {
+    /// Set if the keys are uuids in this form.
+    form: Option<Form>,
+    keys: KeyFilter,
+    tested_rows: AtomicUsize,
+    kept_rows: AtomicUsize,
 }
 
 impl Condition {
@@ -54,13 +75,16 @@ impl Condition {
         self.matches_with(chunk, false) && self.matches_with(chunk, true)
     }
 
-    /// The ranges that every matching row is in.
-    fn required_ranges(&self) -> Vec<&Ranges> {
+    /// The conditions that every matching row satisfies.
+    fn required(&self) -> Vec<&Self> {
         match self {
-            Self::All(members) => members.iter().flat_map(Self::required_ranges).collect(),
-            Self::Within(ranges) => vec![ranges],
-            Self::Any(_) | Self::IsNull(_) | Self::IsNotNull(_) => Vec::new(),
+            Self::All(members) => members.iter().flat_map(Self::required).collect(),
+            other => vec![other],
         }
+    }
+
+    fn ranges(&self) -> Option<&Ranges> {
+        if let Self::Within(ranges) = self { Some(ranges) } else { None }
     }
 
     /// False only if no row with NULL in this column satisfies the condition.
@@ -103,7 +127,13 @@ impl Ranges {
             }
             overlaps
         });
-        Self { column, ranges, includes_null: false, is_rare: false }
+        Self { column, ranges, includes_null: false, is_rare: false, points: OnceLock::new(), join: None }
+    }
+
+    /// `None` unless all ranges are single values.
+    fn point_filter(&self) -> Option<&KeyFilter> {
+        let numbers = || Vec::from_iter(self.ranges.iter().map(|(key, _)| number_of(key)));
+        self.points.get_or_init(|| self.ranges.iter().all(is_point).then(|| KeyFilter::new(&numbers()))).as_ref()
     }
 
     /// Keeps only what is between these limits. A range that would be empty is kept as a point, because NaN can be in it.
@@ -124,6 +154,10 @@ impl Ranges {
         let rest = &self.ranges[self.ranges.partition_point(|(_, to)| to < min)..];
         &rest[..rest.partition_point(|(from, _)| from <= max)]
     }
+}
+
+fn contains(ranges: &[KeyRange], key: &Key<'_>) -> bool {
+    ranges.get(ranges.partition_point(|(_, to)| to < key)).is_some_and(|(from, _)| from <= key)
 }
 
 fn is_point((from, to): &KeyRange) -> bool {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
+use crate::column_cache::hot::HotColumns;
 use crate::column_cache::pages::Footer;
 use crate::column_cache::summary::{Membership, Summary};
 use crate::column_cache::{CacheError, NewChunk, SetIdentity};
@@ -39,6 +40,7 @@ pub(crate) struct Files {
     /// No other lock is taken while this one is held.
     known: Mutex<Known>,
     pub footers: Cache<u64, Footer, FooterBytes>,
+    pub hot: HotColumns,
 }
 
 #[derive(Default)]
@@ -96,9 +98,15 @@ impl Size {
 }
 
 impl Files {
-    pub fn new(dir: PathBuf) -> Self {
+    pub fn new(dir: PathBuf, memory_bytes_max: usize) -> Self {
         let footers = Cache::with_weighter(1024, FOOTER_BYTES_MAX, FooterBytes);
-        Self { dir, next_id: AtomicU64::new(0), known: Mutex::default(), footers }
+        Self {
+            dir,
+            next_id: AtomicU64::new(0),
+            known: Mutex::default(),
+            footers,
+            hot: HotColumns::new(memory_bytes_max),
+        }
     }
 
     /// The intact files with this origin, the newest first. All others are deleted.
@@ -138,6 +146,7 @@ impl Files {
     }
 
     pub fn register(&self, id: u64, membership: &Arc<Membership>, size: Size) {
+        self.hot.add_file(id);
         let mut known = self.known.lock();
         assert!(known.files.insert(id, (Arc::clone(membership), size)).is_none(), "each file has its own id");
         known.total = known.total.plus(size);
@@ -179,6 +188,7 @@ impl Files {
     }
 
     fn try_remove(&self, id: u64) -> io::Result<()> {
+        self.hot.remove_file(id);
         unless_missing(fs::remove_file(self.path(id)))?;
         self.footers.remove(&id);
 

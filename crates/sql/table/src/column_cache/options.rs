@@ -6,6 +6,8 @@
 pub struct CacheOptions {
     /// The budget on disk. 0 turns the cache off.
     pub disk_bytes_max: u64,
+    /// The budget for the hot columns of chunks.
+    pub memory_bytes_max: usize,
     /// The cache leaves a tenth of the disk free, and at least 256 MiB, but not more than this.
     pub reserved_bytes_max: u64,
     /// The rows of a full chunk.
@@ -22,6 +24,7 @@ impl Default for CacheOptions {
     fn default() -> Self {
         Self {
             disk_bytes_max: 10 << 30,
+            memory_bytes_max: 1 << 30,
             reserved_bytes_max: 2 << 30,
             chunk_rows: 128 * 1024,
             is_immediate: false,

@@ -9,7 +9,9 @@
 //!    statistics describe the remaining chunks, and the threads get equal shares.
 //! 2. While the query runs, its sorts and joins send *hints* about the values that they still need. These skip further
 //!    chunks.
-//! 3. Of each remaining chunk, only the wanted columns of the rows that can match are read.
+//! 3. Of each remaining chunk, only the wanted values of the rows that can match are read (`reader`).
+
+mod reader;
 
 use std::any::Any;
 use std::fmt;
@@ -18,7 +20,8 @@ use std::sync::{Arc, OnceLock};
 use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::{concat_batches, filter_record_batch};
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::common::stats::Precision;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{ColumnStatistics, DataFusionError, Statistics, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -27,24 +30,21 @@ use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::coop::make_cooperative;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
 use datafusion::physical_plan::metrics::{Count, ExecutionPlanMetricsSet, MetricBuilder, MetricsSet};
-use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
-use daybook_query::ScanHint;
+use daybook_query::{ScanHint, ScanValue, ScanValues};
 use futures::stream::{self, BoxStream, Fuse, StreamExt};
 
+use self::reader::PartReader;
 use crate::column_cache::chunk::{BATCH_ROWS, Wanted};
-use crate::column_cache::condition::{Condition, Hint, evaluate, select};
+use crate::column_cache::condition::{Condition, Hint, evaluate};
 use crate::column_cache::statistics::estimate;
 use crate::column_cache::{Batches, CacheError, Chunk};
 
 /// A row from the source takes about this many times as long as one from a chunk.
 const SOURCE_ROW_COST: usize = 16;
-/// The batches of a source that are buffered ahead of the consumer.
-const BATCHES_AHEAD: usize = 2;
-/// Batches are split only for the small sizes of tests, because each slice counts with the memory of its whole batch.
-const SPLIT_BELOW_ROWS: usize = 1024;
 /// Limits the batch into which the parts of a small scan are combined.
 const COMBINED_BYTES_MAX: usize = 16 << 20;
 /// How many of the skipped chunks a scan verifies in tests.
@@ -71,8 +71,18 @@ pub trait Part: Send + Sync {
         0
     }
 
-    /// Those rows, with these columns. They are read even if the chunk is skipped. After an error, the scan calls
-    /// [`Self::read_source`], which includes them.
+    /// A second chunk with some of those rows.
+    fn patch(&self) -> Option<&Chunk> {
+        None
+    }
+
+    /// Like [`Self::selection`], for the patch.
+    fn selection_in_patch(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        Ok(None)
+    }
+
+    /// The additional rows that are not in the patch, with these columns. They are read even if the chunk is skipped. After
+    /// an error, the scan calls [`Self::read_source`], which includes them.
     fn read_additional(&self, _columns: &[usize]) -> Result<Batches, CacheError> {
         Ok(Box::new(std::iter::empty()))
     }
@@ -118,22 +128,6 @@ struct ChunkScanExec {
     metrics: Option<ExecutionPlanMetricsSet>,
 }
 
-#[derive(Clone)]
-struct PartReader {
-    columns: Vec<usize>,
-    /// The schema of these columns.
-    schema: SchemaRef,
-    condition: Arc<Condition>,
-    hints: Vec<Arc<Hint>>,
-    /// Whether a sort needs the largest values. Later parts usually have them, so they are read first.
-    is_reversed: bool,
-    chunks_read: Count,
-    chunks_skipped: Count,
-    chunk_rows: Count,
-    source_rows: Count,
-    additional_rows: Count,
-}
-
 /// The additional rows of a part whose chunk is skipped.
 struct WithoutChunk(Arc<dyn Part>);
 
@@ -177,14 +171,10 @@ impl ChunkScan<'_> {
         let additional_rows = if has_additional { count("changed_rows") } else { Count::new() };
 
         let partitions = divide(parts, self.threads);
-        let properties = PlanProperties::new(
-            EquivalenceProperties::new(Arc::clone(&schema)),
-            Partitioning::UnknownPartitioning(partitions.len()),
-            EmissionType::Incremental,
-            Boundedness::Bounded,
-        );
+        let properties = properties_of(&schema, partitions.len());
         let reader = PartReader {
-            columns,
+            values: columns.into_iter().map(ScanValue::plain).collect(),
+            only_extremes: false,
             schema,
             condition: Arc::new(condition),
             hints: Vec::new(),
@@ -199,7 +189,7 @@ impl ChunkScan<'_> {
             name: self.name,
             reader: Arc::new(reader),
             partitions,
-            properties: Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative)),
+            properties,
             statistics,
             metrics: self.shows_counts.then_some(metrics),
         }))
@@ -221,6 +211,14 @@ impl Part for WithoutChunk {
         self.0.additional_rows()
     }
 
+    fn patch(&self) -> Option<&Chunk> {
+        self.0.patch()
+    }
+
+    fn selection_in_patch(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        self.0.selection_in_patch()
+    }
+
     fn read_additional(&self, columns: &[usize]) -> Result<Batches, CacheError> {
         self.0.read_additional(columns)
     }
@@ -233,6 +231,16 @@ impl Part for WithoutChunk {
     fn read_source(&self, columns: &[usize]) -> Result<Batches> {
         self.0.read_source(columns)
     }
+}
+
+fn properties_of(schema: &SchemaRef, partitions: usize) -> Arc<PlanProperties> {
+    let properties = PlanProperties::new(
+        EquivalenceProperties::new(Arc::clone(schema)),
+        Partitioning::UnknownPartitioning(partitions),
+        EmissionType::Incremental,
+        Boundedness::Bounded,
+    );
+    Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
 }
 
 /// At least one and at most `threads` runs of parts, with about the same cost.
@@ -263,10 +271,11 @@ fn verify_skipped(skipped: &[Arc<dyn Part>], filters: &[Expr], schema: &SchemaRe
         filter_record_batch(&rows, result.as_boolean_opt().unwrap_or(&BooleanArray::new_null(rows.num_rows()))).ok()
     };
 
-    let columns = Vec::from_iter(0..schema.fields().len());
+    let values = Vec::from_iter((0..schema.fields().len()).map(ScanValue::plain));
     let sample = skipped.iter().step_by(skipped.len().div_ceil(VERIFIED_CHUNKS_MAX).max(1));
     for chunk in sample.filter_map(|part| part.chunk()) {
-        let wanted = Wanted { columns: &columns, schema: Arc::clone(schema), rows: None, batch_rows: BATCH_ROWS };
+        let schema = Arc::clone(schema);
+        let wanted = Wanted { values: &values, schema, rows: None, batch_rows: BATCH_ROWS, is_query: false };
         for rows in chunk.read_wanted(wanted).into_iter().flatten() {
             if filters.iter().try_fold(rows?, passing).is_some_and(|rows| rows.num_rows() > 0) {
                 return internal_err!(
@@ -298,85 +307,47 @@ fn combined(rows: Rows, schema: SchemaRef) -> Rows {
     stream::try_unfold((rows.fuse(), schema), next).boxed()
 }
 
-/// The rows that are in both selections. `None` means all rows.
-fn in_both(left: Option<BooleanBuffer>, right: Option<BooleanBuffer>) -> Option<BooleanBuffer> {
-    left.into_iter().chain(right).reduce(|left, right| &left & &right)
-}
-
-impl PartReader {
-    fn open(self: &Arc<Self>, part: Arc<dyn Part>, batch_rows: usize) -> Rows {
-        if let Ok(Some(batches)) = self.read_cached(&*part, batch_rows) {
-            return stream::iter(batches).boxed();
-        }
-
-        let mut stream = RecordBatchReceiverStream::builder(Arc::clone(&self.schema), BATCHES_AHEAD);
-        let reader = Arc::clone(self);
-        let out = stream.tx();
-        stream.spawn_blocking(move || {
-            let piece_rows = if batch_rows < SPLIT_BELOW_ROWS { batch_rows } else { usize::MAX };
-            for rows in part.read_source(&reader.columns)?.take_while(|_| !out.is_closed()) {
-                let rows = rows?;
-                reader.source_rows.add(rows.num_rows());
-                for start in (0..rows.num_rows()).step_by(piece_rows) {
-                    let _ = out.blocking_send(Ok(rows.slice(start, piece_rows.min(rows.num_rows() - start))));
-                }
-            }
-            Ok(())
-        });
-        stream.build().boxed()
-    }
-
-    /// `None` if the part has only its source.
-    fn read_cached(&self, part: &dyn Part, batch_rows: usize) -> Result<Option<Batches>, CacheError> {
-        let additional = (part.additional_rows() > 0).then(|| part.read_additional(&self.columns)).transpose()?;
-        let of_chunk = part.chunk().map(|chunk| self.read_chunk(part, chunk, batch_rows)).transpose()?;
-
-        let Some(additional) = additional else { return Ok(of_chunk) };
-        let count = self.additional_rows.clone();
-        let additional = additional.inspect(move |rows| count.add(rows.as_ref().map_or(0, RecordBatch::num_rows)));
-        Ok(Some(Box::new(of_chunk.into_iter().flatten().chain(additional))))
-    }
-
-    fn read_chunk(&self, part: &dyn Part, chunk: &Chunk, batch_rows: usize) -> Result<Batches, CacheError> {
-        let hinted = Vec::from_iter(self.hints.iter().filter_map(|hint| hint.condition()));
-        if !hinted.iter().all(|condition| condition.may_match(chunk)) {
-            self.chunks_skipped.add(1);
-            metrics::counter!("daybook_column_cache_skipped_chunks_total").increment(1);
-            return Ok(Box::new(std::iter::empty()));
-        }
-
-        let conditions = Vec::from_iter(hinted.iter().chain([&self.condition]).map(Arc::as_ref));
-        let mut rows = select(&conditions, chunk)?;
-        if rows.as_ref().is_none_or(|rows| rows.count_set_bits() > 0) {
-            rows = in_both(rows, part.selection()?);
-        }
-        for hint in &self.hints {
-            if let Some(condition) = hint.within_chunk(chunk, rows.as_ref())? {
-                rows = in_both(rows, select(&[&condition], chunk)?);
-            }
-        }
-
-        let count = rows.as_ref().map_or(chunk.rows(), BooleanBuffer::count_set_bits);
-        let batches =
-            chunk.read_wanted(Wanted { columns: &self.columns, schema: Arc::clone(&self.schema), rows, batch_rows })?;
-        self.chunks_read.add(1);
-        self.chunk_rows.add(count);
-        metrics::counter!("daybook_column_cache_read_chunks_total").increment(1);
-        Ok(batches)
-    }
-}
-
 impl ChunkScanExec {
     fn statistics_of(&self, partitions: &[Vec<Arc<dyn Part>>]) -> Arc<Statistics> {
         let parts = || partitions.iter().flatten();
         let chunks = Vec::from_iter(parts().filter_map(|part| part.chunk().cloned()));
         let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
-        let mut statistics = estimate(&self.reader.schema, &self.reader.columns, &chunks, rows);
+        let columns = Vec::from_iter(self.reader.values.iter().map(|value| value.column));
+        let mut statistics = estimate(&self.reader.schema, &columns, &chunks, rows);
 
         if let Some(part) = parts().next().filter(|_| statistics.total_byte_size.get_value().is_none()) {
-            statistics.column_statistics = self.reader.columns.iter().map(|column| part.estimate(*column)).collect();
+            statistics.column_statistics = columns.iter().map(|column| part.estimate(*column)).collect();
         }
         Arc::new(statistics)
+    }
+
+    fn rows(&self) -> usize {
+        self.partitions.iter().flatten().map(|part| part.rows()).fold(0, usize::saturating_add)
+    }
+
+    fn with_hint(&self, hint: &ScanHint) -> Option<Self> {
+        let mut reader = PartReader::clone(&self.reader);
+        let hint = Hint::new(hint, (&reader.values, &reader.schema), &reader.condition, self.rows())?;
+        reader.is_reversed |= hint.is_descending();
+        reader.hints.push(Arc::new(hint));
+        Some(Self { reader: Arc::new(reader), ..self.clone() })
+    }
+
+    /// The planner has already used the statistics.
+    fn with_values(&self, ScanValues { values, only_extremes }: &ScanValues) -> Self {
+        let field = |value: &ScanValue| {
+            let field = value.variant.field(&self.reader.schema.fields()[value.column]);
+            if *only_extremes { Arc::new(Field::clone(&field).with_nullable(true)) } else { field }
+        };
+        let schema = Arc::new(Schema::new(Vec::from_iter(values.iter().map(field))));
+        let of_relation =
+            |value: &ScanValue| ScanValue { column: self.reader.values[value.column].column, ..value.clone() };
+
+        let statistics = Statistics::new_unknown(&schema).with_num_rows(Precision::Inexact(self.rows()));
+        let properties = properties_of(&schema, self.partitions.len());
+        let values = values.iter().map(of_relation).collect();
+        let reader = PartReader { values, schema, only_extremes: *only_extremes, ..PartReader::clone(&self.reader) };
+        Self { reader: Arc::new(reader), properties, statistics: Arc::new(statistics).into(), ..self.clone() }
     }
 }
 
@@ -411,15 +382,12 @@ impl ExecutionPlan for ChunkScanExec {
     }
 
     fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
-        let parts = || self.partitions.iter().flatten();
-        let hint = state.downcast_ref::<ScanHint>().filter(|_| parts().any(|part| part.chunk().is_some()))?;
-        let rows = parts().map(|part| part.rows()).fold(0, usize::saturating_add);
-
-        let mut reader = PartReader::clone(&self.reader);
-        let hint = Hint::new(hint, (&reader.columns, &reader.schema), &reader.condition, rows)?;
-        reader.is_reversed |= hint.is_descending();
-        reader.hints.push(Arc::new(hint));
-        Some(Arc::new(Self { reader: Arc::new(reader), ..self.clone() }))
+        self.partitions.iter().flatten().find(|part| part.chunk().is_some())?;
+        let changed = match state.downcast_ref() {
+            Some(hint) => self.with_hint(hint)?,
+            None => self.with_values(state.downcast_ref()?),
+        };
+        Some(Arc::new(changed))
     }
 
     fn apply_expressions(

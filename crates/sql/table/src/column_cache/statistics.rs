@@ -82,7 +82,7 @@ fn are_disjoint(summaries: &[&ColumnSummary]) -> bool {
 
 /// Converts a minimum or maximum back to a value of its column. Only finite numbers are returned, because the planner
 /// computes with them.
-fn value_of(key: &Key<'_>, data_type: &DataType) -> Option<ScalarValue> {
+pub(crate) fn value_of(key: &Key<'_>, data_type: &DataType) -> Option<ScalarValue> {
     let Key::Number(number) = *key else { return None };
     let wide = i64::try_from(number).ok().filter(|wide| ![i64::MIN, i64::MAX].contains(wide));
     let narrow = i32::try_from(number).ok().filter(|narrow| ![i32::MIN, i32::MAX].contains(narrow));

@@ -20,7 +20,7 @@ use parquet::basic::{Compression, Encoding};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 
-use crate::column_cache::chunk::BATCH_ROWS;
+use crate::column_cache::chunk::{BATCH_ROWS, DICTIONARY_REPEATS_MIN};
 use crate::column_cache::key::Key;
 use crate::column_cache::pages::list_pages;
 use crate::column_cache::set::Layout;
@@ -36,8 +36,6 @@ const PAGES: usize = 16;
 const SORTED_PAGES: usize = 64;
 /// Parquet can end a page after each group of this many rows.
 const GROUP_ROWS: usize = 1024;
-/// A column gets a dictionary if its values occur this often on average.
-const DICTIONARY_REPEATS_MIN: usize = 8;
 
 /// Collects rows and encodes them as one chunk.
 pub struct ChunkWriter {

@@ -6,6 +6,7 @@
 //!
 //! Invariant: a result has the same digits and the same scale as that of [`Numeric`].
 
+use std::cmp::Ordering;
 use std::io::Write as _;
 
 use super::{Numeric, Rounding, SIGNIFICANT_MIN, small_quotient, small_unit};
@@ -78,7 +79,13 @@ impl SmallNumeric {
 
     #[inline]
     pub fn times(self, other: Self) -> Option<Self> {
-        Self::new(self.digits.checked_mul(other.digits)?, self.scale + other.scale)
+        Self::new(product(self.digits, other.digits)?, self.scale + other.scale)
+    }
+
+    /// The order of SQL, which ignores the scales.
+    #[inline]
+    pub fn compare(self, other: Self) -> Option<Ordering> {
+        self.minus(other).map(|difference| difference.digits.cmp(&0))
     }
 
     /// See [`Numeric::divided`]. The scale is chosen as in PostgreSQL, which has digits in base 10,000 (*groups*).
@@ -149,5 +156,14 @@ static EXACT_POWERS: [f64; EXACT_POWER_MAX as usize + 1] = {
 /// `digits * 10^power`, for `power >= 0`.
 #[inline]
 fn scaled(digits: i128, power: i32) -> Option<i128> {
-    if power == 0 { Some(digits) } else { digits.checked_mul(small_unit(power)?) }
+    if power == 0 { Some(digits) } else { product(digits, small_unit(power)?) }
+}
+
+/// The product of two numbers of 64 bits is one instruction, and cannot overflow.
+#[inline]
+fn product(left: i128, right: i128) -> Option<i128> {
+    match (i64::try_from(left), i64::try_from(right)) {
+        (Ok(left), Ok(right)) => Some(i128::from(left).wrapping_mul(right.into())),
+        _ => left.checked_mul(right),
+    }
 }

@@ -4,6 +4,7 @@
 //! The sum must have the largest scale among the remaining values: 1.5 + 2.25 is 3.75, and removing 2.25 must give 1.5,
 //! not 1.50. So it keeps one total and one count for each scale.
 
+use arrow::array::{Array, BinaryViewArray};
 use num_bigint::BigInt;
 
 use super::{Numeric, Result, SmallNumeric};
@@ -61,6 +62,30 @@ impl NumericSum {
             self.change(total.scale, count * weight, &(BigInt::from(total.digits) * weight));
         }
         Ok(())
+    }
+
+    /// Adds the values of a column of the type [`super::PACKED_NUMERIC`].
+    pub fn add_packed(&mut self, values: &BinaryViewArray) -> Result<()> {
+        // The total and the count for each scale. A batch has too few rows for a total to overflow.
+        let mut totals = [(0_i128, 0_i64); 128];
+        let mut others = Vec::new();
+        let mut add = |row: usize| match SmallNumeric::of_view(values.views()[row]) {
+            Some(SmallNumeric { digits, scale }) => {
+                let (total, count) = &mut totals[scale as usize];
+                *total = total.wrapping_add(digits);
+                *count += 1;
+            }
+            None => others.push(row),
+        };
+        match values.nulls() {
+            Some(nulls) => nulls.valid_indices().for_each(&mut add),
+            None => (0..values.len()).for_each(&mut add),
+        }
+
+        for (scale, (total, count)) in (0..).zip(totals).filter(|(_, (_, count))| *count > 0) {
+            self.change(scale, count, &total.into());
+        }
+        self.add_encoded(others.into_iter().map(|row| values.value(row)), 1)
     }
 
     pub fn merge(&mut self, other: &Self) {

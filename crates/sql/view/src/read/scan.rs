@@ -36,7 +36,7 @@ use super::store_ranges::{keys_between, open_ranges};
 use crate::read::handle::ViewHandle;
 use crate::read::snapshot::{CHANGED_DURING_SCAN, Snapshot, SnapshotRows, check_scan_is_valid};
 use crate::relation::StoredRelation;
-use crate::state::chunks::change_log::{LaterChanges, NetChanges, SharedLog};
+use crate::state::chunks::change_log::{LaterChanges, NetChanges, Resolved, SharedLog};
 use crate::state::chunks::range_chunks::{ChunksById, RangeChunks, Remaining, in_batches, selected};
 use crate::state::chunks::ranges::KeyBounds;
 use crate::state::result::Rows;
@@ -108,14 +108,6 @@ struct CachedRows {
     chunks: RangeChunks,
     log: SharedLog,
     later: LaterChanges,
-    /// Computed by the first read.
-    resolved: Mutex<Option<Arc<Resolved>>>,
-}
-
-/// The rows at the LSN of the scan: those that remain of the chunks, and encoded ones with their counts.
-struct Resolved {
-    remaining: Remaining,
-    added: Vec<(Bytes, i64)>,
 }
 
 /// One part of a scan, copied from the list of ranges while that was locked. `cached` has its chunks and their log, and
@@ -229,8 +221,12 @@ impl Snapshot<'_> {
             // The range counts its latest rows, so the later changes are subtracted to get the number at `at`.
             let rows = usize::try_from(rows as i64 - later.values().sum::<i64>()).unwrap_or(0);
             let source = match cached {
-                Some((chunks, log)) => {
-                    Source::Chunks(Box::new(CachedRows { chunks, log, later, resolved: Mutex::default() }))
+                Some((chunks, mut log)) => {
+                    // Only the scans of the latest rows share their result.
+                    if !later.is_empty() {
+                        log.resolved = Arc::default();
+                    }
+                    Source::Chunks(Box::new(CachedRows { chunks, log, later }))
                 }
                 None => {
                     let snapshot = entries.next().map(|entries| SnapshotRows::of_entries(self, entries, later));
@@ -377,26 +373,26 @@ impl RangeRows {
     }
 
     fn read_chunks(&self, cached: &CachedRows, columns: &[usize]) -> Result<[Batches; 2], CacheError> {
-        let base = selected(cached.chunks.base.read(columns)?, self.resolve(cached)?.remaining.base.clone());
-        Ok([Box::new(base), self.read_additions(cached, columns)?])
+        let remaining = &self.resolve(cached)?.remaining;
+        let base = selected(cached.chunks.base.read(columns)?, remaining.base.clone());
+        let patch = cached.chunks.patch.as_ref().map(|patch| patch.read(columns)).transpose()?;
+        let patch = patch.map(|rows| selected(rows, remaining.patch.clone()));
+        Ok([base, Box::new(patch.into_iter().flatten().chain(self.read_logged(cached, columns)?))])
     }
 
-    /// The rows that are not in the base.
-    fn read_additions(&self, cached: &CachedRows, columns: &[usize]) -> Result<Batches, CacheError> {
+    /// The rows that are in neither chunk.
+    fn read_logged(&self, cached: &CachedRows, columns: &[usize]) -> Result<Batches, CacheError> {
         let resolved = self.resolve(cached)?;
-        let patch = cached.chunks.patch.as_ref().map(|patch| patch.read(columns)).transpose()?;
-        let patch = patch.map(|rows| selected(rows, resolved.remaining.patch.clone()));
-
         let codec = Arc::clone(&self.codec);
         let columns = columns.to_vec();
         let decode = move |rows: Vec<Bytes>| -> Result<RecordBatch, DataFusionError> {
             Ok(codec.decode(rows.iter().map(|row| &row[..]))?.project(&columns)?)
         };
-        Ok(Box::new(patch.into_iter().flatten().chain(in_batches(resolved.added.clone()).map(decode))))
+        Ok(Box::new(in_batches(resolved.added.clone()).map(decode)))
     }
 
     fn resolve(&self, cached: &CachedRows) -> Result<Arc<Resolved>, CacheError> {
-        let mut resolved = cached.resolved.lock();
+        let mut resolved = cached.log.resolved.lock();
         if let Some(resolved) = &*resolved {
             return Ok(Arc::clone(resolved));
         }
@@ -442,9 +438,7 @@ impl Part for QueryPart {
     }
 
     fn selection(&self) -> Result<Option<BooleanBuffer>, CacheError> {
-        let Some(cached) = self.rows.cached() else { return Ok(None) };
-        let remaining = self.rows.resolve(cached)?.remaining.base.clone();
-        Ok(Some(remaining).filter(|bits| bits.count_set_bits() < bits.len()))
+        self.remaining(|remaining| &remaining.base)
     }
 
     fn additional_rows(&self) -> usize {
@@ -452,9 +446,17 @@ impl Part for QueryPart {
         cached.chunks.added_rows() + cached.log.entries + cached.later.len()
     }
 
+    fn patch(&self) -> Option<&Chunk> {
+        self.rows.cached()?.chunks.patch.as_ref()
+    }
+
+    fn selection_in_patch(&self) -> Result<Option<BooleanBuffer>, CacheError> {
+        self.remaining(|remaining| &remaining.patch)
+    }
+
     fn read_additional(&self, columns: &[usize]) -> Result<Batches, CacheError> {
         let Some(cached) = self.rows.cached() else { return Ok(Box::new(std::iter::empty())) };
-        Ok(self.with_schema(self.rows.read_additions(cached, columns)?, columns)?)
+        Ok(self.with_schema(self.rows.read_logged(cached, columns)?, columns)?)
     }
 
     /// Only the first column of the key is known without reading all rows.
@@ -483,6 +485,13 @@ impl Part for QueryPart {
 }
 
 impl QueryPart {
+    /// The rows that remain of one of the chunks. `None` means all.
+    fn remaining(&self, of_chunk: fn(&Remaining) -> &BooleanBuffer) -> Result<Option<BooleanBuffer>, CacheError> {
+        let Some(cached) = self.rows.cached() else { return Ok(None) };
+        let remaining = of_chunk(&self.rows.resolve(cached)?.remaining).clone();
+        Ok(Some(remaining).filter(|bits| bits.count_set_bits() < bits.len()))
+    }
+
     fn with_schema(&self, batches: Batches, columns: &[usize]) -> Result<Batches, DataFusionError> {
         let schema = Arc::new(self.schema.project(columns)?);
         Ok(Box::new(batches.map(move |rows| {

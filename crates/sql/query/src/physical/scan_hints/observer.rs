@@ -76,7 +76,7 @@ impl ExecutionPlan for ObserverExec {
             match (&needed, &next) {
                 (NeededValues::First(first), Some(batch)) => first.add(&keys_of(batch)?)?,
                 (NeededValues::First(_), None) => {}
-                (NeededValues::Keys(_), Some(batch)) => collector.add(batch.num_rows(), || keys_of(batch)),
+                (NeededValues::Keys(_), Some(batch)) => collector.add(|| keys_of(batch)),
                 (NeededValues::Keys(keys), None) => std::mem::take(&mut collector).finish(keys),
             }
             Poll::Ready(next.map(Ok))

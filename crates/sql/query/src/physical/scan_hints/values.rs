@@ -11,9 +11,8 @@ use datafusion::arrow::compute::{SortOptions, concat, filter, is_not_null, sort_
 use datafusion::common::Result;
 use parking_lot::Mutex;
 
-/// More keys than this are unlikely to exclude a Parquet file of the column cache or one of its pages, and take long to
-/// sort.
-const JOIN_KEYS_MAX: usize = 8192;
+/// The keys stay in memory until the query ends.
+const JOIN_KEY_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Debug)]
 pub enum NeededValues {
@@ -40,7 +39,7 @@ pub struct JoinKeys {
 #[derive(Default)]
 pub(super) struct KeyCollector {
     batches: Vec<ArrayRef>,
-    count: usize,
+    bytes: usize,
 }
 
 impl FirstValues {
@@ -74,7 +73,7 @@ impl FirstValues {
 }
 
 impl JoinKeys {
-    /// `None` until that side has ended, and if it has too many rows. The keys can repeat, and can be NULL.
+    /// `None` until that side has ended, and if its keys are too large. The keys can repeat, and can be NULL.
     pub fn all(&self) -> Option<&[ArrayRef]> {
         self.all.get().map(Vec::as_slice)
     }
@@ -82,17 +81,18 @@ impl JoinKeys {
 
 impl KeyCollector {
     /// `keys` is called only while they are few.
-    pub fn add(&mut self, count: usize, keys: impl FnOnce() -> Result<ArrayRef>) {
-        self.count = self.count.saturating_add(count);
+    pub fn add(&mut self, keys: impl FnOnce() -> Result<ArrayRef>) {
         // If a key cannot be computed, the join reports that.
-        match (self.count <= JOIN_KEYS_MAX).then(keys) {
-            Some(Ok(keys)) => self.batches.push(keys),
-            _ => *self = Self { batches: Vec::new(), count: usize::MAX },
+        let keys = (self.bytes <= JOIN_KEY_BYTES_MAX).then(keys).and_then(Result::ok);
+        self.bytes = self.bytes.saturating_add(keys.as_ref().map_or(usize::MAX, |keys| keys.get_array_memory_size()));
+        self.batches.extend(keys);
+        if self.bytes > JOIN_KEY_BYTES_MAX {
+            self.batches.clear();
         }
     }
 
     pub fn finish(self, keys: &JoinKeys) {
-        if self.count <= JOIN_KEYS_MAX {
+        if self.bytes <= JOIN_KEY_BYTES_MAX {
             keys.all.get_or_init(|| self.batches);
         }
     }

@@ -1,18 +1,19 @@
 //! Selects the rows of a *chunk* (one file of the column cache) that can satisfy the conditions of a scan. The scan
-//! then reads the other columns only for these rows. The result is one bit for each row, and three tests narrow it, the
+//! then reads the other columns only for these rows. The result is one bit for each row, and these tests narrow it, the
 //! cheapest first:
 //!
 //! 1. If a column is ordered, the minimum and maximum of each block of rows exclude blocks without any read.
-//! 2. A condition on a text column with few values, such as `name = 'purchase'`, is tested once for each value of its
+//! 2. Each condition on a hot column is tested there (`hot.rs`).
+//! 3. A condition on a text column with few values, such as `name = 'purchase'`, is tested once for each value of its
 //!    dictionary.
-//! 3. The most selective of the other conditions is tested for each remaining row, if it is expected to match at most 1
+//! 4. The most selective of the other conditions is tested for each remaining row, if it is expected to match at most 1
 //!    % of the rows.
 //!
 //! The selection can include rows that do not match, because the plan still applies its filters.
 //!
 //! This file extends `Ranges` (`condition.rs`), the condition that one `column` has a value in one of its sorted
 //! `ranges`, or is NULL if `includes_null` is set. The limits are *keys*: values in a form that sorts as SQL does. A
-//! *point* is a range with one value. `is_rare` says that few rows are known to match. `required_ranges` are those that
+//! *point* is a range with one value. `is_rare` says that few rows are known to match. `required` are the conditions that
 //! every matching row must satisfy, and `overlapping` omits the ranges outside the minimum and maximum of a chunk.
 //! These statistics are in the chunk's *summary*, which is in memory.
 
@@ -20,7 +21,10 @@ use datafusion::arrow::array::{Array, ArrowPrimitiveType, AsArray, BooleanBuffer
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::{DataType, Int32Type, Int64Type};
 
-use super::{Condition, KeyRange, Ranges, is_point};
+use super::key_filter::{KeyFilter, number_of};
+use super::{Condition, KeyRange, Ranges, contains, is_point};
+use crate::column_cache::chunk::BATCH_ROWS;
+use crate::column_cache::hot::RowMask;
 use crate::column_cache::key::{Key, for_each_key};
 use crate::column_cache::pages::ROWS_PER_SELECTED_MIN;
 use crate::column_cache::summary::ColumnSummary;
@@ -30,25 +34,25 @@ use crate::column_cache::{CacheError, Chunk};
 const SELECTED_SHARE_MAX: f64 = 0.01;
 /// The dictionary is tested again for each batch, so it must be much shorter than one.
 const DICTIONARY_VALUES_MAX: usize = 512;
-/// With this many bits for each value, a [`PointFilter`] passes less than 1 % of the other values.
-const FILTER_BITS_PER_POINT: usize = 128;
-/// 2^64 divided by the golden ratio. The high bits of its products spread consecutive numbers evenly (Fibonacci hashing).
-const HASH_FACTOR: u64 = 0x9E37_79B9_7F4A_7C15;
-
-/// Spares most rows the search in a long list of values.
-struct PointFilter {
-    words: Vec<u64>,
-    /// Reduces a hash to the position of a bit.
-    shift: u32,
-}
 
 /// A bit for each row of the chunk that is set if the row can satisfy all `conditions`. `None` if that omits too few rows.
 pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<BooleanBuffer>, CacheError> {
-    let required = Vec::from_iter(conditions.iter().flat_map(|condition| condition.required_ranges()));
-    let mut rows = required.iter().filter_map(|ranges| ranges.in_blocks(chunk)).reduce(|left, right| &left & &right);
+    let mut required = Vec::from_iter(conditions.iter().flat_map(|condition| condition.required()));
+    let mut mask = RowMask::all(chunk.rows());
+    required.iter().filter_map(|condition| condition.ranges()?.in_blocks(chunk)).for_each(|rows| mask.keep(&rows));
 
+    // A range is tested with vector instructions, so it costs less than the keys of a join, or alternatives.
+    required.sort_by_key(|condition| condition.ranges().map_or(2, |ranges| usize::from(ranges.join.is_some())));
+    let mut cold = Vec::new();
+    for condition in required {
+        if mask.count() > 0 && !condition.test_hot(chunk, &mut mask)? {
+            cold.extend(condition.ranges());
+        }
+    }
+
+    let mut rows = mask.bits();
     let mut untested = Vec::new();
-    for ranges in required {
+    for ranges in cold {
         match ranges.test_dictionary(chunk, rows.as_ref())? {
             // Skipping rows is faster than decoding them only if few remain. A result that keeps more is not used.
             Some(passing) if passing.count_set_bits() * ROWS_PER_SELECTED_MIN <= passing.len() => {
@@ -120,11 +124,11 @@ impl Ranges {
     /// Those of `rows`, or of all rows, whose value is in a range.
     fn test_rows(&self, chunk: &Chunk, rows: Option<BooleanBuffer>) -> Result<BooleanBuffer, CacheError> {
         let ranges = self.overlapping(&chunk.summary().columns[self.column]);
-        let filter = PointFilter::of(ranges);
-        let passes = |key: Key<'_>| match (ranges, &filter) {
+        let filter = self.point_filter();
+        let passes = |key: Key<'_>| match (ranges, filter) {
             _ if matches!(key, Key::NaN) => true,
             ([(from, to)], _) => *from <= key && key <= *to,
-            (_, Some(filter)) if !filter.may_contain(hash_of(&key)) => false,
+            (_, Some(filter)) if !filter.may_contain(number_of(&key)) => false,
             _ => contains(ranges, &key),
         };
 
@@ -132,9 +136,9 @@ impl Ranges {
         for batch in chunk.read_rows(&[self.column], rows.clone())? {
             let batch = batch?;
             let values = batch.column(0).as_ref();
-            match (values.data_type(), filter.as_ref().filter(|_| !self.includes_null)) {
-                (DataType::Int32, Some(filter)) => passing.append_buffer(&filter.find::<Int32Type>(values, ranges)),
-                (DataType::Int64, Some(filter)) => passing.append_buffer(&filter.find::<Int64Type>(values, ranges)),
+            match (values.data_type(), filter.filter(|_| !self.includes_null)) {
+                (DataType::Int32, Some(filter)) => passing.append_buffer(&find::<Int32Type>(filter, values, ranges)),
+                (DataType::Int64, Some(filter)) => passing.append_buffer(&find::<Int64Type>(filter, values, ranges)),
                 _ => {
                     let test = |key: Option<Key<'_>>| passing.append(key.map_or(self.includes_null, passes));
                     let has_keys = for_each_key(values, test);
@@ -157,7 +161,7 @@ impl Ranges {
         if !has_rows || !has_few_values || self.includes_null || self.share(column) > 0.5 {
             return Ok(None);
         }
-        let Some(batches) = chunk.read_as_dictionary(self.column, rows.cloned())? else { return Ok(None) };
+        let Some(batches) = chunk.read_as_dictionary(self.column, rows.cloned(), BATCH_ROWS)? else { return Ok(None) };
 
         let mut passing = BooleanBufferBuilder::new(chunk.rows());
         for batch in batches {
@@ -177,61 +181,16 @@ impl Ranges {
     }
 }
 
-fn contains(ranges: &[KeyRange], key: &Key<'_>) -> bool {
-    ranges.get(ranges.partition_point(|(_, to)| to < key)).is_some_and(|(from, _)| from <= key)
-}
-
-impl PointFilter {
-    /// `None` unless all ranges are single values.
-    fn of(ranges: &[KeyRange]) -> Option<Self> {
-        if !ranges.iter().all(is_point) {
-            return None;
-        }
-
-        let bits = (ranges.len().max(1) * FILTER_BITS_PER_POINT).next_power_of_two();
-        let mut filter = Self { words: vec![0; bits / 64], shift: u64::BITS - bits.ilog2() };
-        for (key, _) in ranges {
-            let bit = hash_of(key) >> filter.shift;
-            filter.words[bit as usize / 64] |= 1 << (bit % 64);
-        }
-        Some(filter)
-    }
-
-    /// For each integer in `values`, whether it is one of the `points` from which the filter was made. Most keys of joins are
-    /// integers, and this loop is several times as fast as one that makes a [`Key`] for each row.
-    fn find<T: ArrowPrimitiveType<Native: Into<i128>>>(
-        &self,
-        values: &dyn Array,
-        points: &[KeyRange],
-    ) -> BooleanBuffer {
-        let numbers: &[T::Native] = values.as_primitive::<T>().values();
-        let mut found = BooleanBufferBuilder::new(numbers.len());
-        found.append_n(numbers.len(), false);
-        for (row, number) in numbers.iter().enumerate() {
-            let number: i128 = (*number).into();
-            if self.may_contain(hash_of_number(number))
-                && values.is_valid(row)
-                && contains(points, &Key::Number(number))
-            {
-                found.set_bit(row, true);
-            }
-        }
-        found.finish()
-    }
-
-    #[inline]
-    fn may_contain(&self, hash: u64) -> bool {
-        let bit = hash >> self.shift;
-        self.words[bit as usize / 64] & (1 << (bit % 64)) != 0
-    }
-}
-
-/// The hash for a [`PointFilter`]. For a number, it is cheaper than the one in the stored Bloom filters.
-fn hash_of(key: &Key<'_>) -> u64 {
-    if let Key::Number(number) = key { hash_of_number(*number) } else { key.hash() }
-}
-
-#[inline]
-fn hash_of_number(number: i128) -> u64 {
-    (number as u64).wrapping_mul(HASH_FACTOR)
+/// For each integer in `values`, whether it is one of the `points` from which the filter was made. Most keys of joins are
+/// integers, and this loop is several times as fast as one that makes a [`Key`] for each row.
+fn find<T: ArrowPrimitiveType<Native: Into<i64>>>(
+    filter: &KeyFilter,
+    values: &dyn Array,
+    points: &[KeyRange],
+) -> BooleanBuffer {
+    let numbers: &[T::Native] = values.as_primitive::<T>().values();
+    BooleanBuffer::collect_bool(numbers.len(), |row| {
+        let number: i64 = numbers[row].into();
+        filter.may_contain(number) && values.is_valid(row) && contains(points, &Key::Number(number.into()))
+    })
 }

@@ -6,10 +6,15 @@
 //! The log only grows, and a sealed segment is never changed. A scan can therefore share the segments instead of
 //! copying them.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes};
 use hashbrown::hash_table::Entry;
 use hashbrown::{HashMap, HashTable};
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::range_chunks::Remaining;
 
 const SEGMENT_BYTES: usize = 64 * 1024;
 /// The weight and two lengths.
@@ -26,12 +31,24 @@ pub(crate) struct ChangeLog {
     pub bytes: usize,
     /// The number of added rows minus that of the removed ones.
     pub growth: i64,
+    /// Set from the first scan until the next change.
+    resolved: Option<SharedResolved>,
+}
+
+/// What a log and the chunks of its range amount to. The first scan computes it.
+pub(crate) type SharedResolved = Arc<Mutex<Option<Arc<Resolved>>>>;
+
+/// The rows that remain of the chunks, and encoded ones with their counts.
+pub(crate) struct Resolved {
+    pub remaining: Remaining,
+    pub added: Vec<(Bytes, i64)>,
 }
 
 /// A log as of one moment.
 pub(crate) struct SharedLog {
     pub segments: Vec<Bytes>,
     pub entries: usize,
+    pub resolved: SharedResolved,
 }
 
 pub(crate) struct LogEntry<'a> {
@@ -56,6 +73,7 @@ impl ChangeLog {
         self.open.put_slice(storage_key);
         self.open.put_slice(row);
 
+        self.resolved = None;
         self.entries += 1;
         self.bytes += HEAD_BYTES + storage_key.len() + row.len();
         self.growth += weight;
@@ -71,7 +89,13 @@ impl ChangeLog {
     }
 
     pub fn share(&mut self) -> SharedLog {
-        SharedLog { segments: self.segments().to_vec(), entries: self.entries }
+        let resolved = Arc::clone(self.resolved.get_or_insert_default());
+        SharedLog { segments: self.segments().to_vec(), entries: self.entries, resolved }
+    }
+
+    /// Whether it has changed since the last scan, so that the next one has to read it.
+    pub fn is_new(&self) -> bool {
+        self.resolved.is_none()
     }
 
     fn seal(&mut self) {

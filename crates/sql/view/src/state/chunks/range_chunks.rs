@@ -182,8 +182,10 @@ impl RangeChunks {
             filter[word] |= bit;
         }
 
+        let hashes = |chunk: &Chunk| chunk.read_for_query(codec.schema().fields().len());
+        let of_patch = self.patch.as_ref().map(hashes).transpose()?;
         let mut first = 0;
-        for rows in self.read_both(&[codec.schema().fields().len()])? {
+        for rows in hashes(&self.base)?.chain(of_patch.into_iter().flatten()) {
             let rows = rows?;
             for (index, hash) in rows.column(0).as_primitive::<Int32Type>().values().iter().enumerate() {
                 let (word, bit) = bit_of(*hash);

@@ -130,7 +130,8 @@ impl ChunkRanges {
         for range in &mut self.all {
             range.is_scanned = true;
             if range.log_entries() > 0 {
-                range.scan_cost += range.log_entries() + COST_OF_ANY_LOG.of(range.row_count());
+                let unread = if range.log.as_ref().is_some_and(ChangeLog::is_new) { range.log_entries() } else { 0 };
+                range.scan_cost += unread + COST_OF_ANY_LOG.of(range.row_count());
             }
         }
     }

@@ -20,14 +20,13 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 const DEFINITIONS: &str = "CREATE TABLE numbers (n BIGINT) FROM TOPIC numbers;
     CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM numbers";
-/// If `n` is 2, one call needs all the memory of a process with 256 MiB, in blocks that are too small for the disk.
+/// If `n` is 2, one call needs more memory than a process with 256 MiB has, in millions of small blocks.
 const HUGE_TREE: &str = r#"jsonb_array_length(('[' || repeat('{"a":[1]},', (n::int - 1) * 2000000) || '1]')::jsonb)"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_notice_nothing_and_views_stay_right() {
     let data = tempfile::tempdir().unwrap();
-    let launch = Launch::on(data.path()).set("sql.process_memory_bytes_max", "256MiB");
-    let server = launch.set("sql.view_checkpoint_interval_ms", "100").start().unwrap();
+    let server = without_overflow(data.path()).set("sql.view_checkpoint_interval_ms", "100").start().unwrap();
     let database = with_numbers(&server).await;
     let more = "CREATE MATERIALIZED VIEW copied WITH (topic = 'changes') AS SELECT n FROM numbers;
         CREATE MATERIALIZED VIEW ticks AS SELECT count(DISTINCT version) FROM events();
@@ -66,7 +65,7 @@ async fn writers_notice_nothing_and_views_stay_right() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_view_that_ends_the_process_twice_is_suspended_and_can_be_dropped() {
     let data = tempfile::tempdir().unwrap();
-    let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "256MiB").start().unwrap();
+    let server = without_overflow(data.path()).start().unwrap();
     let database = with_numbers(&server).await;
     let harmful = format!("CREATE MATERIALIZED VIEW harmful AS SELECT {HUGE_TREE} FROM numbers");
     database.client.batch_execute(&harmful).await.unwrap();
@@ -182,6 +181,21 @@ async fn a_recursion_that_exceeds_the_memory_stalls_until_its_data_is_corrected(
     database.client.batch_execute("DELETE FROM links WHERE b = 1").await.unwrap();
     until(&server, count, |read| read.is_ok_and(|count| count == "3")).await;
     assert_eq!(restarts(&server), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_blocks_beyond_the_limit_fail_only_their_statement() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::on(data.path()).set("sql.process_memory_bytes_max", "256MiB").start().unwrap();
+
+    let error = value(&server, &format!("SELECT {HUGE_TREE} FROM generate_series(2, 2) n")).await.unwrap_err();
+    assert!(error.contains("53200"), "{error}");
+    assert_eq!(restarts(&server), 0);
+}
+
+/// Its SQL process ends when it needs more than 256 MiB.
+fn without_overflow(data: &std::path::Path) -> Launch {
+    Launch::on(data).set("sql.process_memory_bytes_max", "256MiB").set("sql.overflow_bytes_max", "0")
 }
 
 /// Creates the table and its view, with the number 1.
