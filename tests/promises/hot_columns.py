@@ -88,6 +88,20 @@ def test_a_scan_returns_compact_forms_and_an_erasure_ends_its_hot_columns():
         assert memory_bytes(app) == 0
 
 
+def test_a_summary_answers_only_for_rows_that_the_reader_sees():
+    query = "SELECT count(*), min(id), max(id) FROM events"
+    with servers(CACHED) as (_, app):
+        assert app.sql(query) == app.sql(query) == [(1500, 1, 1500)]
+        app.sql("DELETE FROM events WHERE id IN (1, 1500)")
+        assert app.sql(query) == [(1498, 2, 1499)]
+
+        app.sql(
+            "CREATE ROLE reader", "GRANT SELECT ON events TO reader", "ALTER TABLE events ENABLE ROW LEVEL SECURITY",
+            "CREATE POLICY some_events ON events USING (id % 100 = 50)",
+        )
+        assert app.sql("SET ROLE reader", query) == [(15, 50, 1450)]
+
+
 def test_row_windows_agree_with_the_general_operator_across_batches():
     calls = "row_number() OVER own, rank() OVER peers, dense_rank() OVER peers, lag(n, 3) OVER own, lead(n::text, 200, 'none') OVER own"
     with Deployment() as app:
