@@ -33,7 +33,7 @@ fn a_name_that_is_nearly_right_is_suggested() {
     let hint = |query: &str| error(query).hint.unwrap_or_default();
     assert!(hint("SELECT twcie FROM v").contains("twice"), "{}", hint("SELECT twcie FROM v"));
     assert!(hint("SELECT lenght('a')").contains("length"), "{}", hint("SELECT lenght('a')"));
-    assert_eq!(hint("SELECT to_tsquery('a')"), "");
+    assert_eq!(hint("SELECT st_makepoint('a')"), "");
     assert!(hint("SELECT * FROM nowhere").contains("CREATE TABLE"));
 }
 
