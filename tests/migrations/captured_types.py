@@ -88,8 +88,8 @@ WITH_PARAMETERS = [
 # PostgreSQL refuses these too, or gives them a meaning that Daybook does not have.
 REFUSED = """upper(state); length(ip); state LIKE 'p%'; ip::text LIKE state; state ~ 'a'; string_agg(state, ',') OVER (); state::int; 'nope'::state; state > 'nope';
     state::jsonb; ints + ints; ints = days; ints = code; ints @> now(); '[3,1]'::int4range; tags || 'a=>b'; tags || tags; tags - 'plan'::text; tags ->> 'plan';
-    tags < tags; coalesce(tags, '') ->> 'plan'; ip + 1; ip = 'localhost'; '10.0.0.1/8'::cidr; upper(words); words < words;
-    bits::int; bits & bits; area = area; lower(price); id <=> id; state::text <=> 'a'; ip::uuid; to_json(ARRAY[tags])"""
+    tags < tags; coalesce(tags, '') ->> 'plan'; ip + 1; ip = 'localhost'; '10.0.0.1/8'::cidr; length(words); words @@ 'a'; words = 'b a'; words || words;
+    bits::int; bits & bits; area = area; lower(price); id <=> id; state::text <-> 'a'; ip::uuid; to_json(ARRAY[tags])"""
 
 
 def printed(session, query, parameters=None):

@@ -20,7 +20,6 @@
 //! - The forms in which a scan can return texts, uuids and numbers: `forms`.
 //! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
 //! - What enums, ranges, `hstore`, network addresses and vectors allow: `captured_types`.
-//! - Full-text search and trigrams: `search`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
 //! - Functions of `LANGUAGE javascript`: `javascript`.
 //! - Information about the session: `session`.
@@ -58,7 +57,6 @@ mod patterns;
 mod quantified;
 mod regexp;
 mod row_counts;
-mod search;
 mod session;
 mod session_window;
 mod small_numerics;

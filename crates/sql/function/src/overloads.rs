@@ -29,12 +29,11 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
     Volatility,
 };
-use daybook_search::Configuration;
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{CapturedType, Subtype, Zone};
 
 use crate::work_limit::check_interruption;
-use crate::{captured_types, external, json, lock_keys, search, strings, time, to_char, to_char_number, to_timestamp};
+use crate::{captured_types, external, json, lock_keys, strings, time, to_char, to_char_number, to_timestamp};
 use batch::Kernel;
 pub(super) use batch::{Batch, Kernels, map_values};
 use row::Body;
@@ -55,7 +54,6 @@ static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::ne
 
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let tables = time::TABLES.into_iter().chain(json::TABLES).chain(others).chain(captured_types::TABLES);
-    let tables = tables.chain(search::TABLES);
     for (signatures, body) in tables.flatten() {
         for signature in signatures.split("; ").flat_map(for_each_range) {
             let (name, overload) = Overload::parse(signature, *body).expect("the signatures are constants");
@@ -113,9 +111,6 @@ pub fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
             }
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), Type::Json | Type::Jsonb) => {
                 drop(json::parse(text).map_err(external)?)
-            }
-            (Expr::Literal(ScalarValue::Utf8(Some(name)), _), _) if parameter.label == search::CONFIGURATION => {
-                Configuration::named(name).map_err(external)?;
             }
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Ranges, `hstore`, network addresses, vectors and the types of text search. A *source* copies (*captures*) the tables of another database.
+//! Ranges, `hstore`, network addresses and vectors. A *source* copies (*captures*) the tables of another database.
 //! These can have columns of such PostgreSQL types, and Daybook stores them as the text that PostgreSQL prints. This
 //! module reads that text, so that queries can compare the values and compute with them.
 //!
@@ -11,7 +11,6 @@ mod range;
 mod vector;
 
 use arrow::datatypes::Field;
-use daybook_search::{Query, TextVector};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::is_space;
 
@@ -19,7 +18,7 @@ pub use self::address::Address;
 pub use self::hstore::Hstore;
 pub use self::range::{Bound, Element, Range, Subtype};
 pub use self::vector::Vector;
-use crate::{Comparison, Zone};
+use crate::{COMPARISON_KEY, Zone};
 
 /// The length of a MAC address, in hexadecimal digits.
 const MAC_DIGITS: usize = 12;
@@ -34,13 +33,10 @@ pub enum CapturedType {
     /// The type `vector` of the extension pgvector.
     Vector,
     Range(Subtype),
-    Tsvector,
-    Tsquery,
 }
 
 impl CapturedType {
-    const PLAIN: [Self; 7] =
-        [Self::Inet, Self::Cidr, Self::Macaddr, Self::Hstore, Self::Vector, Self::Tsvector, Self::Tsquery];
+    const PLAIN: [Self; 5] = [Self::Inet, Self::Cidr, Self::Macaddr, Self::Hstore, Self::Vector];
 
     /// The type that has this name in PostgreSQL.
     pub fn named(name: &str) -> Option<Self> {
@@ -49,11 +45,7 @@ impl CapturedType {
 
     /// The type of a column or of its elements.
     pub fn of_field(field: &Field) -> Option<Self> {
-        if let Comparison::Typed(kind) = Comparison::of_field(field)? { Some(kind) } else { None }
-    }
-
-    pub fn is_of_search(self) -> bool {
-        matches!(self, Self::Tsvector | Self::Tsquery)
+        Self::named(field.metadata().get(COMPARISON_KEY)?)
     }
 
     pub fn name(self) -> &'static str {
@@ -64,8 +56,6 @@ impl CapturedType {
             Self::Hstore => "hstore",
             Self::Vector => "vector",
             Self::Range(subtype) => subtype.range_name(),
-            Self::Tsvector => "tsvector",
-            Self::Tsquery => "tsquery",
         }
     }
 
@@ -78,8 +68,6 @@ impl CapturedType {
             Self::Hstore => Hstore::parse(text)?.to_string(),
             Self::Vector => Vector::parse(text)?.to_string(),
             Self::Range(subtype) => Range::parse(subtype, text, zone)?.to_string(),
-            Self::Tsvector => TextVector::parse(text)?.to_string(),
-            Self::Tsquery => Query::parse(None, text)?.to_string(),
         })
     }
 
@@ -93,7 +81,7 @@ impl CapturedType {
         match self {
             Self::Inet | Self::Cidr => Some(Address::parse(value).ok()?.key()),
             Self::Macaddr => Some(value.to_owned()),
-            Self::Hstore | Self::Tsvector | Self::Tsquery => None,
+            Self::Hstore => None,
             Self::Vector => Some(Vector::parse(value).ok()?.key()),
             Self::Range(subtype) => Some(Range::parse(subtype, value, Zone::UTC).ok()?.key()),
         }

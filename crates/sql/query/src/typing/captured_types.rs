@@ -92,8 +92,7 @@ impl Typing {
             }
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if !is_comparison(*op)
-                    && (*op != Operator::StringConcat
-                        || [left.as_ref(), right].iter().all(|side| may_be_of_search(side, schema)))
+                    && *op != Operator::StringConcat
                     && (is_captured(left, schema) || is_captured(right, schema)) =>
             {
                 self.operator(&op.to_string(), vec![take(&mut **left), take(&mut **right)], schema).map(Some)
@@ -109,11 +108,6 @@ impl Typing {
         if matches!(call.name(), "lower" | "upper") {
             return self.bound(call, schema);
         }
-        if call.name() == "length"
-            && call.args.iter().any(|value| captured_type(value, schema) == Some(CapturedType::Tsvector))
-        {
-            return self.call("daybook_lexemes", take(&mut call.args), schema).map(Some);
-        }
         if let Some((_, symbol)) = OPERATORS.iter().find(|(name, _)| *name == call.name())
             && call.args.iter().take(2).any(|value| is_captured(value, schema))
         {
@@ -126,7 +120,7 @@ impl Typing {
         if !wanted.iter().chain([&result]).any(|kind| matches!(kind, Type::Captured(_))) {
             return Ok(None);
         }
-        // Otherwise `name <=> 'abc'` would read both texts as vectors.
+        // Otherwise `name <-> 'abc'` would read both texts as vectors.
         if let Some(symbol) = call.name().strip_prefix("operator")
             && !call.args.iter().any(|value| is_captured(value, schema))
         {
@@ -392,10 +386,6 @@ fn captured_type(value: &Expr, schema: &DFSchema) -> Option<CapturedType> {
 
 fn is_captured(value: &Expr, schema: &DFSchema) -> bool {
     captured_type(value, schema).is_some()
-}
-
-fn may_be_of_search(value: &Expr, schema: &DFSchema) -> bool {
-    is_open(value) || captured_type(value, schema).is_some_and(CapturedType::is_of_search)
 }
 
 fn type_name(value: &Expr, schema: &DFSchema) -> String {

@@ -24,7 +24,6 @@ impl Column {
     /// Whether a cast to `sql` does nothing that an assignment to this column would not do.
     pub fn has_type(&self, sql: &SqlType) -> bool {
         modifier(sql).is_none()
-            && !matches!(sql, SqlType::TsVector | SqlType::TsQuery)
             && column_type(sql).is_ok_and(|(data_type, pg_type)| data_type == self.data_type && pg_type == self.pg_type)
     }
 
@@ -41,12 +40,7 @@ const PADDED_CHARACTERS_MAX: u32 = 10_485_760;
 pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Result<Option<Comparison>, SqlError> {
     let at = cursor.position();
     if !cursor.accept(&["COMPARED", "AS"]) {
-        return Ok(match sql {
-            SqlType::Char(_) | SqlType::Character(_) => Some(Comparison::Char),
-            SqlType::TsVector => Some(Comparison::Typed(CapturedType::Tsvector)),
-            SqlType::TsQuery => Some(Comparison::Typed(CapturedType::Tsquery)),
-            _ => None,
-        });
+        return Ok(matches!(sql, SqlType::Char(_) | SqlType::Character(_)).then_some(Comparison::Char));
     }
     if sql.to_string().trim_end_matches("[]") != "TEXT" {
         return Err(SqlError::syntax("COMPARED AS needs the type TEXT or an array of it").at(at));
@@ -56,7 +50,7 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
         "char" => Comparison::Char,
         "citext" => Comparison::Citext,
         "money" => Comparison::Money,
-        "unordered" => Comparison::unordered(&cursor.string()?),
+        "unordered" => Comparison::Unordered(cursor.string()?),
         "opaque" => Comparison::Opaque(cursor.string()?),
         "enum" => Comparison::Enum(read_enum(cursor)?),
         "collation" => {
@@ -192,7 +186,6 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::Char(_) | SqlType::Character(_) if matches!(modifier(sql), Some(1..=PADDED_CHARACTERS_MAX)) => {
             plain(DataType::Utf8)
         }
-        SqlType::TsVector | SqlType::TsQuery => plain(DataType::Utf8),
         SqlType::Boolean | SqlType::Bool => plain(DataType::Boolean),
         SqlType::Date => plain(DataType::Date32),
         SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
@@ -206,7 +199,7 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::JSON => marked("json"),
         SqlType::Bytea => plain(DataType::Binary),
         SqlType::Array(SquareBracket(element, _) | Qualified(element, _)) => {
-            if matches!(**element, SqlType::Char(_) | SqlType::Character(_) | SqlType::TsVector | SqlType::TsQuery) {
+            if matches!(**element, SqlType::Char(_) | SqlType::Character(_)) {
                 return Err(
                     SqlError::unsupported(format!("a column can't have the type {sql}")).with_hint("Use text[].")
                 );
