@@ -2,6 +2,10 @@
 
 import { Daybook } from "./daybook.js";
 
+const SEARCH =
+  "SELECT product, note, status, placed FROM orders " +
+  "WHERE to_tsvector('english', concat_ws(' ', product, note)) @@ websearch_to_tsquery('english', $1) OR $1 <% product";
+
 const element = (selector) => document.querySelector(selector);
 const getSession = async () => (await fetch("session")).json();
 
@@ -34,6 +38,21 @@ function start() {
     const option = ({ name, price }) => new Option(`${name} (€${price})`, name, false, name === form.product.value);
     form.product.replaceChildren(...rows.map(option));
   });
+
+  // The results of a search are live too, and the same policy applies.
+  let search;
+  element("#search").oninput = ({ target }) => {
+    search?.close();
+    showRows("#found", [], []);
+    if (!target.value.trim()) return;
+    search = daybook.subscribe(
+      { query: SEARCH, parameters: [target.value], compare: (a, b) => Date.parse(b.placed) - Date.parse(a.placed) },
+      ({ rows, error }) => {
+        showRows("#found", rows, ["product", "note", "status"]);
+        element("#problem").textContent = error?.message;
+      },
+    );
+  };
 
   form.onsubmit = async (event) => {
     event.preventDefault();

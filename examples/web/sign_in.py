@@ -17,6 +17,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 # The statements of app.js. A customer cannot send any others, such as very expensive ones.
 STATEMENTS = [
     "SELECT product, note, status, placed FROM orders WHERE status <> $1",
+    ("SELECT product, note, status, placed FROM orders "
+     "WHERE to_tsvector('english', concat_ws(' ', product, note)) @@ websearch_to_tsquery('english', $1) OR $1 <% product"),
     "SELECT * FROM leaderboard",
     "SELECT * FROM products",
     "INSERT INTO orders (customer, product, note) VALUES (current_user, $1, $2)",

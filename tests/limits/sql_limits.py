@@ -273,3 +273,13 @@ def series_of_times(client: Client, count: int) -> None:
 def hopping_windows(client: Client, count: int) -> None:
     client.sql("CREATE TABLE t (at timestamptz)", "INSERT INTO t VALUES (now())",
                f"SELECT count(*) FROM HOP(t, at, interval '1 second', interval '{count} seconds')")
+
+
+@value("Lexemes and operators of a `tsquery`", "sql/search/query.rs:QUERY_PARTS_MAX", margin=2)
+def search_parts(client: Client, count: int) -> None:
+    client.sql(f"SELECT ts_rank_cd('w1:1', wanted), 'w1:1'::tsvector @@ wanted FROM plainto_tsquery('{listed('w#', (count + 1) // 2, ' ')}') wanted")
+
+
+@value("Dimensions of a column of the type `vector`", "sql/value/captured_type/vector.rs:VECTOR_DIMENSIONS_MAX")
+def vector_dimensions(client: Client, count: int) -> None:
+    client.sql(f"CREATE TABLE t (v vector({count}))", f"INSERT INTO t VALUES ('[{listed('#', count, ',')}]')", "SELECT v <-> v FROM t")

@@ -6,10 +6,9 @@ import ipaddress
 import math
 
 import psycopg
-from databases import PostgresDatabase
+from databases import VectorDatabase
 from deployment import Deployment
 from harness import long_tier
-from harness.postgres import PostgresWithVectors
 from psycopg.types.range import DateRange, Int4Range, NumericRange, TimestamptzRange
 
 TABLE = """
@@ -88,8 +87,8 @@ WITH_PARAMETERS = [
 # PostgreSQL refuses these too, or gives them a meaning that Daybook does not have.
 REFUSED = """upper(state); length(ip); state LIKE 'p%'; ip::text LIKE state; state ~ 'a'; string_agg(state, ',') OVER (); state::int; 'nope'::state; state > 'nope';
     state::jsonb; ints + ints; ints = days; ints = code; ints @> now(); '[3,1]'::int4range; tags || 'a=>b'; tags || tags; tags - 'plan'::text; tags ->> 'plan';
-    tags < tags; coalesce(tags, '') ->> 'plan'; ip + 1; ip = 'localhost'; '10.0.0.1/8'::cidr; length(words); words @@ 'a'; words = 'b a'; words || words;
-    bits::int; bits & bits; area = area; lower(price); id <=> id; state::text <-> 'a'; ip::uuid; to_json(ARRAY[tags])"""
+    tags < tags; coalesce(tags, '') ->> 'plan'; ip + 1; ip = 'localhost'; '10.0.0.1/8'::cidr; upper(words); words < words;
+    bits::int; bits & bits; area = area; lower(price); id <=> id; state::text <=> 'a'; ip::uuid; to_json(ARRAY[tags])"""
 
 
 def printed(session, query, parameters=None):
@@ -233,8 +232,23 @@ def test_an_own_table_has_char_columns():
         assert "padding" in str(app.refusal("CREATE TABLE other (code char(2))", "ALTER TABLE other ALTER code TYPE char(5)"))
 
 
-class VectorDatabase(PostgresDatabase):
-    server_type = PostgresWithVectors
+@long_tier
+def test_a_search_uses_the_stems_of_the_captured_database():
+    texts = {
+        "english": "added university lateral emergency organic past vying", "dutch": "lichamelijke kinderen gewerkt",
+        "french": "l'amour jalouses bijoux héroïsme taïwanaise", "italian": "divano ragazzi", "spanish": "organizacion canciones", "swedish": "möjligheten förlöst",
+        "norwegian": "bilers mulighetene", "danish": "bilerne 1000", "finnish": "talossa kirjoja renée", "hungarian": "házakban", "portuguese": "nações",
+        "russian": "ёлками книгами", "turkish": "kitapları adın ları",
+    }
+    queries = ["SELECT language, to_tsvector(language::regconfig, body), words, words @@ plainto_tsquery(language::regconfig, body) FROM texts"]
+    with Deployment(VectorDatabase) as app:
+        app.upstream.sql("CREATE TABLE texts (language text PRIMARY KEY, body text, words tsvector)")
+        with app.upstream.connect() as session:
+            session.cursor().executemany("INSERT INTO texts VALUES (%s, %s)", texts.items())
+            session.execute("UPDATE texts SET words = to_tsvector(language::regconfig, body)")
+        app.capture()
+        expect_same(app, as_queries(queries) + create_views(app, queries))
+        assert "German stems" in str(app.refusal("SELECT words @@ plainto_tsquery('german', body) FROM texts"))
 
 
 @long_tier

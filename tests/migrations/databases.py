@@ -10,7 +10,7 @@ import tempfile
 import psycopg
 import pymysql
 from harness import WAIT_SECONDS_MAX, Postgres, functions, wait_until
-from harness.postgres import ENGLISH
+from harness.postgres import ENGLISH, PostgresWithVectors
 from sources.mysql_server import PASSWORD, MariaDbServer, MySqlServer, execute
 
 NUMBERS = itertools.count(1)
@@ -40,6 +40,10 @@ class PostgresDatabase:
         end_streams = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE active AND database = current_database()"
         wait_until("the end of the replication sessions", lambda: not self.sql(end_streams))
         self.server.sql(f"DROP DATABASE {self.name} WITH (FORCE)")
+
+
+class VectorDatabase(PostgresDatabase):
+    server_type = PostgresWithVectors
 
 
 class MySqlDatabase:

@@ -26,6 +26,7 @@ OBSERVATIONS = (
     "a migration that a view prevents",
     "a record with earlier names",
     "an index scan",
+    "a search with an index",
     "a readable group beside a failing one",
     "AS OF with rows that have changed",
     "a resumed subscription",

@@ -12,8 +12,8 @@ import topics
 from compare import expect_rows, multiset
 from database import execute
 from harness import wait_until
-from schema import CAPTURED, KEYED, KEYS, PLAIN_VIEW, RATIOS, TABLES, TENANTS, VIEWS, VIEWS_WITH_SINKS, dependents
-from steps import SEEDS, Failure, reader
+from schema import CAPTURED, KEYED, KEYS, PLAIN_VIEW, RATIOS, SEARCHED, TABLES, TENANTS, VIEWS, VIEWS_WITH_SINKS, dependents
+from steps import SEEDS, Failure, reader, require
 from subscriber import Subscriber
 
 SNAPSHOTS_MAX = 2
@@ -79,7 +79,7 @@ def keys(world, key):
 @reader(seed=SEEDS)
 def indexes(world, seed):
     rng = random.Random(seed)
-    wait_until("all indexes are ready", lambda: not world.node.sql("SELECT 1 FROM daybook.indexes WHERE NOT ready"))
+    wait_until("all indexes are ready", lambda: not world.node.sql("SELECT 1 FROM daybook.indexes WHERE NOT ready AND name NOT LIKE '%search'"))
     for table in world.tables.values():
         if not table.indexed_column:
             continue
@@ -92,6 +92,18 @@ def indexes(world, seed):
             query = f"{table.query} WHERE {column.name} {operator} {value}{collation}"
             expect_same(world, f"the index of {table.id}", query)
         world.reached["an index scan"] += "Index scan" in str(world.in_daybook(f"EXPLAIN {query}"))
+
+
+@reader(seed=SEEDS)
+def searches(world, seed):
+    """Searches for the words of a label."""
+    require(not world.is_before_upgrade)
+    label = random.Random(seed).choice(statements.LABELS)
+    for table in SEARCHED:
+        words, wanted = f"to_tsvector('english', {{{table}.label}})", "plainto_tsquery('english', %s)"
+        query = f"SELECT {{{table}.id}}, ts_rank({words}, {wanted}) FROM {{{table}}} WHERE {words} @@ {wanted}"
+        expect_same(world, f"a search for words in {table}", query, [label, label])
+        world.reached["a search with an index"] += "Search index" in str(world.in_daybook(f"EXPLAIN {query}", [label, label]))
 
 
 @reader()

@@ -8,6 +8,8 @@ import re
 from dataclasses import dataclass, field
 
 TENANTS = ("acme", "globex", "initech")
+# The labels of these tables have an index for search.
+SEARCHED = ("orders", "products")
 # Few keys, so that writes often meet an existing row.
 KEYS = range(30)
 PARTITIONS = {"payments_1": range(0, 10), "payments_2": range(10, 20), "payments_3": range(20, 30)}

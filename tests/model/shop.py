@@ -8,7 +8,7 @@ from operations import functions
 from operations.access import grant_to_owner, set_policy
 from operations.definitions import create_index, replace_sink
 from operations.scheduled import create_views
-from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, VIEW_OF_BOB, VIEWS, VIEWS_WITH_SINKS, Writer
+from schema import KEYED, KEYS, MASKED_COLUMN, PARTITIONS, PLAIN_VIEW, RATIOS, SEARCHED, VIEW_OF_BOB, VIEWS, VIEWS_WITH_SINKS, Writer
 
 
 
@@ -32,6 +32,8 @@ def create(world):
     world.in_daybook(f"CREATE VIEW order_lines AS {PLAIN_VIEW.replace('o.amount', 'amount')}")
     create_views(world)
     create_index(world, world.tables["orders"], "score")
+    for table in () if world.is_before_upgrade else SEARCHED:
+        world.node.sql(f"CREATE INDEX {table}_search ON {table} USING gin (to_tsvector('english', label))")
     create_sinks(world)
     create_user(world)
     create_owner(world)

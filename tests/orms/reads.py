@@ -15,6 +15,10 @@ def expect_same_results(*command):
         expected, actual = (json.loads(run(*command, url)) for url in (app.upstream.url, url_of(app)))
 
     assert len(expected) >= READS_MIN, f"only {len(expected)} reads have run"
+    expect_same_outcomes(expected, actual)
+
+
+def expect_same_outcomes(expected, actual):
     useless = {name: outcome for name, outcome in expected.items() if not outcome.get("result")}
     assert not useless, f"these reads fail or find nothing in PostgreSQL: {useless}"
 

@@ -90,6 +90,7 @@ pub const TASKS: &[Task] = &[
     ("bench recursion", "bench/recursion", "a recursive view, compared with differential dataflow"),
     ("bench restore", "bench/restore", "the cost of restore points, backups, a new disk and a restore"),
     ("bench scale", "bench/scale", "throughput and storage of 3, 6 and 9 members"),
+    ("bench search", "bench/search", "searches by text and by vector, compared with PostgreSQL and OpenSearch"),
     ("bench scans", "bench/scans", "TPC-H and other scans, compared with DuckDB and PostgreSQL"),
     ("bench security", "bench/security", "the cost of TLS, sign-ins and access rules"),
     ("bench serving", "bench/serving", "the queries of three serving members and of one; needs root"),

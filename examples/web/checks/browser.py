@@ -22,7 +22,7 @@ def check(site, cluster):
         ann = Customer("ann", chromium, site, members)
         bob = Customer("bob", chromium, site, members[::-1])
 
-        for step in [own_orders, short_disconnection, waiting_for_a_write, corrected_row, killed_leader, killed_cluster, long_disconnection]:
+        for step in [own_orders, searches, short_disconnection, waiting_for_a_write, corrected_row, killed_leader, killed_cluster, long_disconnection]:
             step(cluster, ann, bob)
             ann.expect_current(cluster)
             bob.expect_current(cluster)
@@ -46,13 +46,29 @@ def own_orders(cluster, ann, bob):
     sql(cluster, "UPDATE orders SET status = 'ready' WHERE product = 'Tea'")
 
 
+def searches(cluster, ann, bob):
+    """A search finds only the customer's own orders, also new ones, and in spite of a typing error."""
+    for customer, words in [(ann, "cakes or coffee"), (bob, "cofee")]:
+        customer.page.get_by_label("Search").press_sequentially(words)
+    expect(ann.page.locator("#found tr")).to_have_text(["CakeCake for annplaced"])
+    expect(bob.page.locator("#found tr")).to_have_text(["CoffeeCoffee for bobplaced"])
+
+    sql(cluster, "UPDATE orders SET note = 'Coffee for bob, and for a friend' WHERE product = 'Coffee'")
+    expect(bob.page.locator("#found tr")).to_contain_text(["for a friend"])
+    bob.screenshot("search")
+    for customer in (ann, bob):
+        customer.page.get_by_label("Search").clear()
+        expect(customer.page.locator("#found tr")).to_have_count(0)
+
+
 def short_disconnection(cluster, ann, bob):
     """After a short disconnection, a page gets only the changes, from another member."""
+    received = ann.network.count("Cake for ann")
     with ann.disconnected():
         bob.order("Cake")
         sql(cluster, "UPDATE orders SET status = 'collected' WHERE product = 'Tea'")
     ann.expect_current(cluster)
-    assert ann.network.count(RESET) == 0 and ann.network.count("Cake for ann") == 1
+    assert ann.network.count(RESET) == 0 and ann.network.count("Cake for ann") == received
 
 
 def waiting_for_a_write(cluster, ann, bob):

@@ -162,6 +162,18 @@ class SearchServer(Target):
             hits = self.request("POST", "/nested/_search", {"query": query})["hits"]["hits"]
             assert [hit["_id"] for hit in hits] == ids, (query, self.request("GET", "/nested/_mapping"))
 
+    def check_vectors(self, test):
+        """A vector is an array, unless the index already has its field as text."""
+        sql = test.daybook.sql
+        sql("CREATE TABLE embedded (id int PRIMARY KEY, v vector(2))")
+        sql("INSERT INTO embedded VALUES (1, '[1,-5]'), (2, NULL)")
+        self.request("PUT", "/vector_texts", {"mappings": {"properties": {"v": {"type": "text"}}}})
+        for index, value in [("vector_arrays", [1, -5]), ("vector_texts", "[1,-5]")]:
+            sql(f"CREATE SINK {index} FROM embedded INTO OPENSEARCH (url = 'http://127.0.0.1:{self.port}', refresh = 'true')")
+            sql(f"WAIT FOR SINK {index} TIMEOUT 120000")
+            assert [self.request("GET", f"/{index}/_doc/{key}")["_source"]["v"] for key in (1, 2)] == [value, None]
+            sql(f"DROP SINK {index}")
+
     def check_changed_types(self, test):
         """The sink stops if a field cannot hold its new values, and continues when the index is deleted."""
         sql = test.daybook.sql

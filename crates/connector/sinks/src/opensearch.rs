@@ -181,7 +181,7 @@ impl Target for OpenSearchTarget {
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
         let written = self.written_ids(batch).await?;
         let mut text = RowText::of(batch)?;
-        let json = batch.json()?;
+        let json = batch.json()?.with_json_in(&self.index.arrays);
         let mut refusals = BatchRefusals::new(&batch.order_keys);
         let action = if self.spec.mode == SinkMode::Upsert { Action::Index(batch.version) } else { Action::Create };
 
@@ -284,7 +284,7 @@ impl Contents for OpenSearchTarget {
 
     async fn expected(&mut self, batch: &SinkBatch) -> Result<Vec<Option<StoredRow>>, TargetError> {
         let mut text = RowText::of(batch)?;
-        let json = batch.json()?;
+        let json = batch.json()?.with_json_in(&self.index.arrays);
         let rows = (0..batch.rows.num_rows()).map(|row| {
             let id = self.id(batch, &mut text, row).ok()?;
             let source = source(&json, row).ok()?;

@@ -3,7 +3,9 @@
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::RecordBatch;
-use daybook_value::{Cells, EncodeError, Zone, put_counted, put_sized, type_of_field, write_binary, write_text};
+use daybook_value::{
+    Cells, EncodeError, Vector, Zone, is_vector, put_counted, put_sized, type_of_field, write_binary, write_text,
+};
 use postgres_types::Type;
 
 const DATA_ROW: u8 = b'D';
@@ -17,12 +19,14 @@ pub enum Format {
     Binary,
 }
 
+type BinaryOfText = fn(&mut BytesMut, &str) -> Result<(), EncodeError>;
+
 /// A batch, ready to be written row by row.
 #[derive(Debug)]
 pub struct RowEncoder {
     columns: Vec<Cells>,
-    /// The columns of the type `int2vector`, whose cells have its text form.
-    int2_vectors: Vec<usize>,
+    /// For each column whose cells have the text form of another type, what writes its binary form.
+    of_texts: Vec<Option<BinaryOfText>>,
     rows: usize,
 }
 
@@ -33,12 +37,11 @@ impl RowEncoder {
         }
         let schema = batch.schema_ref();
         let columns = schema.fields().iter().zip(batch.columns()).map(|(field, column)| Cells::of(field, column));
-        let int2_vectors = (0..batch.num_columns()).filter(|at| type_of_field(schema.field(*at)) == Type::INT2_VECTOR);
-        Ok(Self {
-            columns: columns.collect::<Result<_, _>>()?,
-            int2_vectors: int2_vectors.collect(),
-            rows: batch.num_rows(),
-        })
+        let of_texts = schema.fields().iter().map(|field| match type_of_field(field) {
+            Type::INT2_VECTOR => Some(write_int2_vector as BinaryOfText),
+            _ => is_vector(field).then_some(write_vector as BinaryOfText),
+        });
+        Ok(Self { columns: columns.collect::<Result<_, _>>()?, of_texts: of_texts.collect(), rows: batch.num_rows() })
     }
 
     pub fn rows(&self) -> usize {
@@ -62,9 +65,8 @@ impl RowEncoder {
                 }
                 put_sized(out, |out| match formats.get(at).copied().unwrap_or(Format::Text) {
                     Format::Text => write_text(out, cells, row, zone),
-                    Format::Binary if let (Cells::Text(texts), true) = (cells, self.int2_vectors.contains(&at)) => {
-                        write_int2_vector(out, texts.value(row));
-                        Ok(())
+                    Format::Binary if let (Cells::Text(texts), Some(write)) = (cells, self.of_texts[at]) => {
+                        write(out, texts.value(row))
                     }
                     Format::Binary => write_binary(out, cells, row, zone),
                 })?;
@@ -79,7 +81,7 @@ impl RowEncoder {
 }
 
 /// Writes a text such as `1 2` as an array whose first position is 0.
-fn write_int2_vector(out: &mut BytesMut, text: &str) {
+fn write_int2_vector(out: &mut BytesMut, text: &str) -> Result<(), EncodeError> {
     let items: Vec<i16> = text.split(' ').filter_map(|item| item.parse().ok()).collect();
     let dimensions = 1;
     let has_nulls = 0;
@@ -91,6 +93,12 @@ fn write_int2_vector(out: &mut BytesMut, text: &str) {
         out.put_i32(2);
         out.put_i16(item);
     }
+    Ok(())
+}
+
+fn write_vector(out: &mut BytesMut, text: &str) -> Result<(), EncodeError> {
+    let is_written = Vector::parse(text).is_ok_and(|vector| vector.write_binary(out));
+    if is_written { Ok(()) } else { Err(EncodeError::OutOfRange { what: format!("{text:.40}"), pg_type: "vector" }) }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use daybook_session::{Answer, DefinitionsMark, Described, RowsTag, SqlError, check_columns};
 use daybook_text::sqlstate;
-use daybook_value::{Zone, data_type_of, type_of_field};
+use daybook_value::{Zone, data_type_of, type_for_clients, type_of_oid};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
@@ -52,7 +52,7 @@ where
         }
         // Unspecified and unsupported parameter types are inferred.
         let given: Vec<Option<Type>> =
-            oids.iter().map(|oid| Type::from_oid(*oid).filter(|pg_type| *pg_type != Type::UNKNOWN)).collect();
+            oids.iter().map(|oid| type_of_oid(*oid).filter(|pg_type| *pg_type != Type::UNKNOWN)).collect();
         let time_zone = self.session.time_zone().to_owned();
         let wanted: Vec<_> = given
             .iter()
@@ -65,7 +65,10 @@ where
         let Described { parameters, schema } = described;
         let parameters = parameters.into_iter().enumerate().map(|(at, field)| {
             let given = given.get(at).cloned().flatten();
-            Parameter { pg_type: given.unwrap_or_else(|| type_of_field(&field)), data_type: field.data_type().clone() }
+            Parameter {
+                pg_type: given.unwrap_or_else(|| type_for_clients(&field)),
+                data_type: field.data_type().clone(),
+            }
         });
         Ok(Prepared { statement: Some(statement), parameters: parameters.collect(), schema, checked: checked.into() })
     }

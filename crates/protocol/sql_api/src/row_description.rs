@@ -2,7 +2,7 @@
 //! before the rows of a result. The engine's Arrow types are mapped to PostgreSQL's type ids for it.
 
 use datafusion::arrow::datatypes::SchemaRef;
-use daybook_value::{type_modifier, type_of_field, type_size};
+use daybook_value::{type_for_clients, type_modifier, type_size};
 use pgwire::messages::PgWireBackendMessage;
 use pgwire::messages::data::{FieldDescription, RowDescription};
 
@@ -11,7 +11,7 @@ use crate::data_row::Format;
 /// Builds the message that describes the columns of a result. Columns with no entry in `formats` use text format.
 pub fn row_description(schema: &SchemaRef, formats: &[Format]) -> PgWireBackendMessage {
     let fields = schema.fields().iter().enumerate().map(|(at, field)| {
-        let pg_type = type_of_field(field);
+        let pg_type = type_for_clients(field);
         let format = match formats.get(at) {
             Some(Format::Binary) => 1,
             Some(Format::Text) | None => 0,

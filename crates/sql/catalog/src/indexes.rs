@@ -51,6 +51,12 @@ pub enum IndexPart {
     Expression {
         expression: String,
     },
+    /// A part of a search index. Its `method`, such as `gin`, and its operator `class` are in lower case.
+    Searched {
+        method: String,
+        class: Option<String>,
+        searched: Box<IndexPart>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +81,11 @@ impl IndexDefinition {
         self.kind != IndexKind::Plain
     }
 
+    /// The method after `USING`, if it is a search index.
+    pub fn search_method(&self) -> Option<&str> {
+        if let IndexPart::Searched { method, .. } = self.parts.first()? { Some(method) } else { None }
+    }
+
     /// What follows the parts in `CREATE INDEX`, with a space before it. Empty if the index has no options.
     pub fn options_clause(&self) -> String {
         self.label.as_ref().map(|label| format!(" WITH (members = '{label}')")).unwrap_or_default()
@@ -88,7 +99,12 @@ impl IndexDefinition {
 
 impl IndexPart {
     pub fn column(&self) -> Option<&str> {
-        if let Self::Column(name) = self { Some(name) } else { None }
+        if let Self::Column(name) = self.value() { Some(name) } else { None }
+    }
+
+    /// The column or expression, without what a search index adds.
+    pub fn value(&self) -> &Self {
+        if let Self::Searched { searched, .. } = self { searched } else { self }
     }
 
     /// The names of all columns that it uses.
@@ -96,6 +112,7 @@ impl IndexPart {
         match self {
             Self::Column(name) => BTreeSet::from([name.clone()]),
             Self::Expression { expression } => columns_of(expression),
+            Self::Searched { searched, .. } => searched.columns(),
         }
     }
 
@@ -104,6 +121,11 @@ impl IndexPart {
         match self {
             Self::Column(name) => Self::Column(new_name(name).unwrap_or_else(|| name.clone())),
             Self::Expression { expression } => Self::Expression { expression: with_column_names(expression, new_name) },
+            Self::Searched { method, class, searched } => Self::Searched {
+                method: method.clone(),
+                class: class.clone(),
+                searched: searched.renamed(new_name).into(),
+            },
         }
     }
 
@@ -114,7 +136,11 @@ impl IndexPart {
 
     /// The part as SQL text. Unlike the shown form, this is also valid for a column whose name is a keyword.
     pub fn sql(&self) -> String {
-        self.column().map_or_else(|| self.to_string(), quote_identifier)
+        self.column().map_or_else(|| self.value().to_string(), quote_identifier) + &self.class_clause()
+    }
+
+    fn class_clause(&self) -> String {
+        if let Self::Searched { class: Some(class), .. } = self { format!(" {class}") } else { String::new() }
     }
 }
 
@@ -123,6 +149,7 @@ impl fmt::Display for IndexPart {
         match self {
             Self::Column(name) => f.write_str(&quoted(name)),
             Self::Expression { expression } => f.write_str(expression),
+            Self::Searched { searched, .. } => write!(f, "{searched}{}", self.class_clause()),
         }
     }
 }

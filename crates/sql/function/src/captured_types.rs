@@ -17,12 +17,12 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, FieldRef};
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue};
 use datafusion::functions::string::{lower, upper};
 use datafusion::logical_expr::{ColumnarValue, Expr, ReturnFieldArgs, ScalarUDF, Signature, Volatility};
 use daybook_text::SqlError;
 use daybook_value::{
-    Address, Bound, CapturedType, Comparison, Element, Hstore, Range, Subtype, Vector, Zone, write_json_string,
+    Address, Bound, CapturedType, Comparison, Element, Hstore, Range, Subtype, Zone, write_json_string,
 };
 
 use crate::builder::{Call, Returns};
@@ -31,7 +31,7 @@ use crate::overloads::{Answer, Datum, FunctionTable, Row};
 use crate::{Function, STAND_IN, Type, external};
 
 /// `anyrange` stands for each range type, and `anyelement` for the type of its elements.
-pub(super) const TABLES: [FunctionTable; 4] = [RANGES, HSTORES, ADDRESSES, VECTORS];
+pub(super) const TABLES: [FunctionTable; 4] = [RANGES, HSTORES, ADDRESSES, crate::vectors::TABLE];
 
 const RANGES: FunctionTable = &[
     ("anyrange(anyelement?, anyelement?) anyrange", |row| constructed(row, "[)")),
@@ -106,29 +106,6 @@ const ADDRESSES: FunctionTable = &[
     ("operator&&(inet, inet) bool", |row| Ok(nesting(row)?.is_some().into())),
 ];
 
-const VECTORS: FunctionTable = &[
-    ("operator<->(vector, vector) float8; l2_distance(vector, vector) float8", |row| {
-        Ok(vector(row, 0)?.l2_distance(&vector(row, 1)?)?.into())
-    }),
-    ("operator<=>(vector, vector) float8; cosine_distance(vector, vector) float8", |row| {
-        Ok(vector(row, 0)?.cosine_distance(&vector(row, 1)?)?.into())
-    }),
-    ("operator<+>(vector, vector) float8; l1_distance(vector, vector) float8", |row| {
-        Ok(vector(row, 0)?.l1_distance(&vector(row, 1)?)?.into())
-    }),
-    ("inner_product(vector, vector) float8", |row| Ok(vector(row, 0)?.inner_product(&vector(row, 1)?)?.into())),
-    ("operator<#>(vector, vector) float8", |row| {
-        let product = vector(row, 0)?.inner_product(&vector(row, 1)?)?;
-        Ok(Datum::Float(if product.is_nan() { product } else { -product }))
-    }),
-    ("vector_dims(vector) int", |row| Ok((vector(row, 0)?.dimensions() as i64).into())),
-    ("vector_norm(vector) float8", |row| Ok(vector(row, 0)?.norm().into())),
-    // The cast of an array of numbers.
-    ("daybook_vector(any) vector", |row| {
-        Ok(Vector::parse(&row.text(0).replace('{', "[").replace('}', "]"))?.to_string().into())
-    }),
-];
-
 /// The functions and aggregates that count, choose, collect or print values, whatever their type.
 const OF_EVERY_TYPE: &str = "any_value approx_distinct cardinality coalesce concat concat_ws count first_value \
     generate_subscripts greatest grouping lag last_value lead least make_array max min mode_of named_struct nth_value nullif \
@@ -151,21 +128,31 @@ pub fn accepts_every_type(function: &str) -> bool {
 pub const CAPTURED_INPUT: &str = "daybook_input";
 
 /// The cast of a text, or of an array of texts, to the type that `comparison` describes.
-pub fn read_as(comparison: &Comparison, value: Expr, session_zone: &str) -> Expr {
+pub fn read_as(comparison: &Comparison, mut value: Expr, session_zone: &str) -> Expr {
+    // A client such as asyncpg encodes a parameter by the type that the server names.
+    if let (Comparison::Typed(kind @ CapturedType::Vector), Expr::Placeholder(open)) = (comparison, &mut value)
+        && open.field.as_ref().is_none_or(|field| field.data_type().is_string())
+    {
+        open.field = Some(Type::Captured(*kind).field("", session_zone));
+    }
+
     let returns: Returns = |args, setting| marked_field(args, setting.split_once('\0').unwrap_or_default().1);
     let call: Call = |args, setting| {
         let (zone, comparison) = setting.split_once('\0').expect("the setting begins with a time zone");
         let zone = Zone::named(zone);
         let comparison = Comparison::decode(comparison).expect("the setting ends with an encoded comparison");
 
-        let values = convert_array(&args.args[0].to_array(args.number_rows)?, &|text| match &comparison {
+        let values = convert_array(&args.args[0].to_array(1)?, &|text| match &comparison {
             Comparison::Typed(kind) => Ok(kind.printed(text, zone).map_err(external)?.into()),
             Comparison::Enum(kind) if !kind.labels.is_empty() && kind.rank(text).is_none() => {
                 Err(invalid_value(&comparison, text))
             }
             _ => Ok(text.into()),
         });
-        values.map(ColumnarValue::Array)
+        match args.args[0] {
+            ColumnarValue::Array(_) => values.map(ColumnarValue::Array),
+            ColumnarValue::Scalar(_) => ScalarValue::try_from_array(&values?, 0).map(ColumnarValue::Scalar),
+        }
     };
 
     // Calls that do not depend on the zone must be equal in all sessions, so that an index matches them.
@@ -282,8 +269,4 @@ fn nesting(row: &Row<'_>) -> Answer<Option<Ordering>> {
     let first = address(row, 0)?;
     let second = address(row, 1)?;
     Ok((first.includes(second) || second.includes(first)).then(|| second.mask_bits().cmp(&first.mask_bits())))
-}
-
-fn vector(row: &Row<'_>, at: usize) -> Answer<Vector> {
-    Vector::parse(row.text(at))
 }

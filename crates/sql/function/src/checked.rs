@@ -57,14 +57,15 @@ fn short_decimals(args: &ScalarFunctionArgs, name: &str) -> Option<ArrayRef> {
     let DataType::Decimal128(_, scale) = *args.return_type() else { return None };
     let operand = |at: usize| args.args[at].to_array(1).ok()?.as_primitive_opt::<Decimal128Type>().cloned();
     let both = [operand(0)?, operand(1)?];
-    let unit = |at: usize| Some(i128::from(10_i64.checked_pow(u32::try_from(scale - both[at].scale()).ok()?)?));
+    let unit = |at: usize| 10_i64.checked_pow(u32::try_from(scale - both[at].scale()).ok()?);
+    let product = |left: i64, right: i64| i128::from(left).wrapping_mul(right.into());
 
     let results = match name {
-        "times" if both[0].scale() + both[1].scale() == scale => combine(&both, i128::wrapping_mul),
+        "times" if both[0].scale() + both[1].scale() == scale => combine(&both, product),
         "plus" | "minus" => {
             let left_unit = unit(0)?;
             let right_unit = if name == "plus" { unit(1)? } else { -unit(1)? };
-            combine(&both, |left, right| left.wrapping_mul(left_unit).wrapping_add(right.wrapping_mul(right_unit)))
+            combine(&both, move |left, right| product(left, left_unit).wrapping_add(product(right, right_unit)))
         }
         _ => None,
     };
@@ -72,13 +73,13 @@ fn short_decimals(args: &ScalarFunctionArgs, name: &str) -> Option<ArrayRef> {
 }
 
 /// One of the operands can be a constant. `None` if a value has more than 64 bits.
-fn combine([left, right]: &[Decimal128Array; 2], compute: impl Fn(i128, i128) -> i128) -> Option<Decimal128Array> {
-    let mut are_short = true;
-    let mut each = |(left, right): (&i128, &i128)| {
-        let short = [*left as i64 as i128, *right as i64 as i128];
-        are_short &= short == [*left, *right];
-        compute(short[0], short[1])
-    };
+fn combine([left, right]: &[Decimal128Array; 2], compute: impl Fn(i64, i64) -> i128) -> Option<Decimal128Array> {
+    // The upper half of a short value only repeats its sign. This loop has no branch, and so gets vector instructions.
+    let long_bits = |value: &i128| (value >> 64) as i64 ^ (*value as i64 >> 63);
+    if [left, right].iter().any(|side| side.values().iter().fold(0, |bits, value| bits | long_bits(value)) != 0) {
+        return None;
+    }
+    let each = |(left, right): (&i128, &i128)| compute(*left as i64, *right as i64);
 
     let (results, nulls) = match (&left.values()[..], &right.values()[..]) {
         ([_], [_]) => return None,
@@ -93,7 +94,7 @@ fn combine([left, right]: &[Decimal128Array; 2], compute: impl Fn(i128, i128) ->
         }
         _ => return None,
     };
-    are_short.then(|| Decimal128Array::new(results.into(), nulls))
+    Some(Decimal128Array::new(results.into(), nulls))
 }
 
 /// A double has enough digits that rounding its result to a `real` gives the result of `real` arithmetic.

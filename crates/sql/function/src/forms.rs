@@ -14,11 +14,12 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use daybook_value::{NUMERIC, PACKED_NUMERIC, PG_TYPE_KEY, pack_numerics, unpack_numerics};
+use daybook_value::{NUMERIC, PACKED_NUMERIC, PG_TYPE_KEY, is_vector, pack_numerics, unpack_numerics};
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
 use crate::input::is_stored_uuid;
+use crate::vectors::points_of;
 
 /// Arrow's type for integers of 128 bits. Its precision is not checked.
 const UUID_BITS: DataType = DataType::Decimal128(38, 0);
@@ -31,6 +32,8 @@ pub enum Form {
     Uuid,
     /// A `numeric` without a precision as its digits and its scale. Equal numbers can differ in this form.
     Number,
+    /// A vector as the bytes of its floats.
+    Point,
 }
 
 /// The function that converts values to a form, or back.
@@ -47,9 +50,15 @@ impl Form {
     pub fn of_field(field: &Field) -> Option<Self> {
         match field.data_type() {
             DataType::Utf8 if field.metadata().get(PG_TYPE_KEY).is_some_and(|name| name == "uuid") => Some(Self::Uuid),
+            DataType::Utf8 if is_vector(field) => Some(Self::Point),
             DataType::Utf8 => Some(Self::View),
             other => (*other == NUMERIC).then_some(Self::Number),
         }
+    }
+
+    /// Whether it has the equality and the order of the values.
+    pub fn is_key(self) -> bool {
+        matches!(self, Self::View | Self::Uuid)
     }
 
     pub fn data_type(self) -> DataType {
@@ -57,6 +66,7 @@ impl Form {
             Self::View => DataType::Utf8View,
             Self::Uuid => UUID_BITS,
             Self::Number => PACKED_NUMERIC,
+            Self::Point => DataType::BinaryView,
         }
     }
 
@@ -70,6 +80,7 @@ impl Form {
         Ok(match self {
             Self::View => cast(plain, &DataType::Utf8View)?,
             Self::Number => pack_numerics(plain.as_binary()),
+            Self::Point => Arc::new(points_of(plain.as_string())),
             Self::Uuid => {
                 let bits = |text: &str| Uuid::try_parse(text).ok().filter(|_| is_stored_uuid(text));
                 let numbers =
@@ -85,6 +96,7 @@ impl Form {
         Ok(match self {
             Self::View => cast(packed, &DataType::Utf8)?,
             Self::Number => unpack_numerics(packed.as_binary_view()),
+            Self::Point => return internal_err!("a point is used only for distances"),
             Self::Uuid => {
                 let mut texts = StringBuilder::with_capacity(packed.len(), packed.len() * Hyphenated::LENGTH);
                 let mut buffer = Uuid::encode_buffer();
@@ -127,6 +139,7 @@ impl fmt::Display for Form {
             Self::View => "view",
             Self::Uuid => "uuid",
             Self::Number => "number",
+            Self::Point => "point",
         })
     }
 }

@@ -20,6 +20,7 @@
 //! - The forms in which a scan can return texts, uuids and numbers: `forms`.
 //! - Comparisons: `keys`, `collation`, `compared_text` and `quantified`.
 //! - What enums, ranges, `hstore`, network addresses and vectors allow: `captured_types`.
+//! - Full-text search and trigrams: `search`. The distances of vectors: `vectors`.
 //! - Further aggregates: `ordered_sets`, and `user_aggregates` for `CREATE AGGREGATE`.
 //! - Functions of `LANGUAGE javascript`: `javascript`.
 //! - Information about the session: `session`.
@@ -33,6 +34,7 @@ mod captured_types;
 mod checked;
 mod collation;
 mod compared_text;
+mod constants;
 mod conversions;
 mod corrected;
 mod error;
@@ -57,6 +59,7 @@ mod patterns;
 mod quantified;
 mod regexp;
 mod row_counts;
+mod search;
 mod session;
 mod session_window;
 mod small_numerics;
@@ -69,6 +72,7 @@ mod to_timestamp;
 mod tumble_hop;
 mod user_aggregates;
 mod value_sizes;
+mod vectors;
 mod work_limit;
 
 use datafusion::execution::FunctionRegistry;
@@ -82,6 +86,7 @@ pub use captured_types::{CAPTURED_INPUT, COMPARED_WITH_CONSTANTS, accepts_every_
 pub use checked::checked_operator;
 pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
 pub use compared_text::{ComparedText, comparison_refused};
+pub use constants::{constant, evaluate};
 pub use conversions::{cast_literal_arguments, converted, correct_conversion};
 pub use daybook_javascript::{Output, Script, ScriptDefinition, ValueKind};
 pub use error::{external, failure};
@@ -108,6 +113,7 @@ pub use overloads::{
 };
 pub use quantified::QUANTIFIED;
 pub use row_counts::{WITH_TIES_MARK, last_row, skipped_rows};
+pub use search::{SearchTest, TermKind, searched_document, use_newer_stems};
 pub use session::{FunctionSettings, VERSION};
 pub use session_window::{SESSION_END, SESSION_START};
 pub use text::{AS_VARCHAR, texts, to_text};
@@ -115,6 +121,7 @@ pub use time::{NOW_FUNCTIONS, time_input_error};
 pub use tumble_hop::fixed_length_us;
 pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan, fold_of_window};
 pub use value_sizes::{copied_bytes, repeated_bytes_max};
+pub use vectors::{distance_of_points, distances, metric_of, points_of};
 
 /// Adds the functions that a query can call by name. `state` must have DataFusion's functions, some of which are replaced.
 pub fn register(state: &mut SessionState, settings: FunctionSettings<'_>) {

@@ -29,11 +29,14 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
     Volatility,
 };
+use daybook_search::Configuration;
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{CapturedType, Subtype, Zone};
 
 use crate::work_limit::check_interruption;
-use crate::{captured_types, external, json, lock_keys, strings, time, to_char, to_char_number, to_timestamp};
+use crate::{
+    captured_types, external, json, lock_keys, search, strings, time, to_char, to_char_number, to_timestamp, vectors,
+};
 use batch::Kernel;
 pub(super) use batch::{Batch, Kernels, map_values};
 use row::Body;
@@ -48,12 +51,15 @@ const UNCHECKED_ROWS_MAX: usize = 8;
 static OVERLOADS: LazyLock<BTreeMap<&'static str, Vec<Overload>>> = LazyLock::new(|| {
     let others = [strings::TABLE, lock_keys::TABLE, to_char::TABLE, to_char_number::TABLE, to_timestamp::TABLE];
     let mut kernels = BTreeMap::new();
-    for (signatures, kernel) in time::KERNELS.into_iter().chain([json::KERNELS]).flatten() {
+    for (signatures, kernel) in
+        time::KERNELS.into_iter().chain([json::KERNELS, search::KERNELS, vectors::KERNELS]).flatten()
+    {
         kernels.extend(signatures.split("; ").map(|signature| (signature, *kernel)));
     }
 
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let tables = time::TABLES.into_iter().chain(json::TABLES).chain(others).chain(captured_types::TABLES);
+    let tables = tables.chain(search::TABLES);
     for (signatures, body) in tables.flatten() {
         for signature in signatures.split("; ").flat_map(for_each_range) {
             let (name, overload) = Overload::parse(signature, *body).expect("the signatures are constants");
@@ -111,6 +117,9 @@ pub fn bind(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
             }
             (Expr::Literal(ScalarValue::Utf8(Some(text)), _), Type::Json | Type::Jsonb) => {
                 drop(json::parse(text).map_err(external)?)
+            }
+            (Expr::Literal(ScalarValue::Utf8(Some(name)), _), _) if parameter.label == search::CONFIGURATION => {
+                Configuration::named(name).map_err(external)?;
             }
             _ => {}
         }

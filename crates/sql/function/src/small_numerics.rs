@@ -71,7 +71,7 @@ impl SmallNumerics {
         results: Results<'_>,
         compute: impl Fn(SmallNumeric) -> Option<SmallNumeric>,
     ) -> Option<ArrayRef> {
-        results.collect(self.nulls(results.rows), |row| compute(self.value(row)?))
+        self.zip(self, results, |value, _| compute(value))
     }
 
     /// Computes a `numeric` from the values of two columns.
@@ -82,6 +82,12 @@ impl SmallNumerics {
         compute: impl Fn(SmallNumeric, SmallNumeric) -> Option<SmallNumeric>,
     ) -> Option<ArrayRef> {
         let nulls = NullBuffer::union(self.nulls(results.rows).as_ref(), other.nulls(results.rows).as_ref());
+        if *results.data_type == PACKED_NUMERIC
+            && let Some([left, right]) = self.views(results.rows).zip(other.views(results.rows)).map(<[_; 2]>::from)
+            && let Some(views) = zip_views(&left, &right, nulls.as_ref(), &compute)
+        {
+            return Some(Arc::new(BinaryViewArray::new(views.into(), Vec::new(), nulls)));
+        }
         results.collect(nulls, |row| compute(self.value(row)?, other.value(row)?))
     }
 
@@ -106,6 +112,15 @@ impl SmallNumerics {
         }
     }
 
+    /// One view for each row. `None` if a number has too many digits for that.
+    fn views(&self, rows: usize) -> Option<ScalarBuffer<u128>> {
+        let views = match &self.values {
+            Values::Views(views) => views.clone(),
+            Values::Decoded(values) => each_valid(values.len(), None, |row| values[row].view())?.into(),
+        };
+        Some(if views.len() == rows { views } else { vec![views[0]; rows].into() })
+    }
+
     fn nulls(&self, rows: usize) -> Option<NullBuffer> {
         self.nulls.clone().map(|nulls| if nulls.len() == rows { nulls } else { NullBuffer::new_null(rows) })
     }
@@ -113,11 +128,6 @@ impl SmallNumerics {
 
 impl Results<'_> {
     fn collect(self, nulls: Option<NullBuffer>, compute: impl Fn(usize) -> Option<SmallNumeric>) -> Option<ArrayRef> {
-        let is_packed = *self.data_type == PACKED_NUMERIC;
-        if is_packed && let Some(views) = each_valid(self.rows, nulls.as_ref(), |row| compute(row)?.view()) {
-            return Some(Arc::new(BinaryViewArray::new(views.into(), Vec::new(), nulls)));
-        }
-
         let mut bytes = Vec::with_capacity(self.rows * USUAL_BYTES);
         let mut offsets = Vec::with_capacity(self.rows + 1);
         offsets.push(0);
@@ -128,8 +138,31 @@ impl Results<'_> {
             offsets.push(bytes.len() as i64);
         }
         let encoded = LargeBinaryArray::new(OffsetBuffer::new(offsets.into()), bytes.into(), nulls);
-        Some(if is_packed { pack_numerics(&encoded) } else { Arc::new(encoded) })
+        Some(if *self.data_type == PACKED_NUMERIC { pack_numerics(&encoded) } else { Arc::new(encoded) })
     }
+}
+
+/// The results in the packed form. `None` if an operand or a result of a row that is not NULL lacks that form.
+fn zip_views(
+    left: &[u128],
+    right: &[u128],
+    nulls: Option<&NullBuffer>,
+    compute: impl Fn(SmallNumeric, SmallNumeric) -> Option<SmallNumeric>,
+) -> Option<Vec<u128>> {
+    let mut results = Vec::with_capacity(left.len());
+    for (left, right) in left.iter().zip(right) {
+        let operands = SmallNumeric::of_view(*left).zip(SmallNumeric::of_view(*right));
+        if let Some((left, right)) = operands
+            && let Some(view) = compute(left, right).and_then(SmallNumeric::view)
+        {
+            results.push(view);
+        } else if nulls?.is_null(results.len()) {
+            results.push(0);
+        } else {
+            return None;
+        }
+    }
+    Some(results)
 }
 
 /// The result for each row, and the default for a NULL.

@@ -13,12 +13,20 @@ const OTHER_VALUE_BYTES: usize = 16;
 /// The size of one copy of each value.
 pub fn copied_bytes(values: &dyn Array) -> usize {
     let of_offsets = |offsets: &OffsetBuffer<i32>| (offsets[offsets.len() - 1] - offsets[0]) as usize;
-    let of_views = |views: &[u128]| views.iter().map(|view| *view as u32 as usize).sum::<usize>();
+    // Without buffers, each value is within its view.
+    let of_views = |views: &[u128], has_buffers: bool| match has_buffers {
+        true => views.iter().fold(0, |sum: usize, view| sum.wrapping_add(*view as u32 as usize)),
+        false => size_of_val(views),
+    };
     match values.data_type() {
         DataType::Utf8 => of_offsets(values.as_string::<i32>().offsets()),
         DataType::Binary => of_offsets(values.as_binary::<i32>().offsets()),
-        DataType::Utf8View => of_views(values.as_string_view().views()),
-        DataType::BinaryView => of_views(values.as_binary_view().views()),
+        DataType::Utf8View => {
+            of_views(values.as_string_view().views(), !values.as_string_view().data_buffers().is_empty())
+        }
+        DataType::BinaryView => {
+            of_views(values.as_binary_view().views(), !values.as_binary_view().data_buffers().is_empty())
+        }
         DataType::Struct(_) => values.as_struct().columns().iter().map(|field| copied_bytes(field)).sum(),
         DataType::List(_) => {
             let lists = values.as_list::<i32>();

@@ -47,6 +47,7 @@ mod as_of_joins;
 mod bind;
 mod bound_columns;
 pub mod build;
+mod comparable_form;
 mod context;
 mod correlated_subqueries;
 mod direct_inputs;
@@ -86,6 +87,7 @@ mod tests;
 
 pub use bind::expansion::check_expansion;
 pub use bound_columns::type_category;
+pub use comparable_form::comparable_form;
 pub use context::{Extras, QueryContext, QueryPlans, finish_view_plan, result_columns};
 pub use correlated_subqueries::nested::{LateralJoin, NestedPlan, NestedQuery, SubqueryCall, SubqueryForm};
 pub use daybook_function::{
@@ -116,7 +118,7 @@ pub use parse::operator_chains::STACK_BYTES;
 pub use parse::print::printed_query;
 pub use parse::role_name::RoleName;
 pub use parse::{parse_expression, parse_from_list, parse_query, parse_select_list, parse_statement, parse_with};
-pub use physical::compact_forms::{ScanValue, ScanValues, Variant};
+pub use physical::compact_forms::{ScanValue, ScanValues, SearchedValue, SearchedValues, Variant};
 pub use physical::join_order::{JoinChooser, JoinStep, order_joins, rows_into_joins};
 pub use physical::scan_hints::{FirstValues, JoinKeys, NeededValues, ScanHint};
 pub use physical::with_bounded_windows;

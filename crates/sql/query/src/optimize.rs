@@ -5,6 +5,7 @@
 //! replaced, restricted or accompanied by one of ours. The reasons are in `workarounds/`.
 
 mod conversions;
+mod search_queries;
 mod time_casts;
 mod time_comparisons;
 pub(crate) mod volatility;
@@ -20,6 +21,7 @@ use datafusion::optimizer::{Analyzer, AnalyzerRule, Optimizer, OptimizerConfig, 
 use daybook_account::Account;
 use daybook_function::external;
 
+use search_queries::SEARCH_QUERIES;
 use time_comparisons::TimeComparisons;
 
 use crate::SqlError;
@@ -91,6 +93,7 @@ pub(crate) fn analyzer_rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
 
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let mut rules = replace(Optimizer::new().rules, |rule| rule.name(), REPLACEMENTS);
+    rules.insert(0, Arc::new(SEARCH_QUERIES));
     rules.push(Arc::new(UNIQUE_SORT_KEYS));
     rules.push(Arc::new(COMPUTED_LISTS));
     rules

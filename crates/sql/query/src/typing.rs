@@ -84,7 +84,8 @@ pub(crate) fn assign(
     let is_catalog =
         |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
     let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
-    let mut typing = Typing { is_strict, time_zone: time_zone.to_owned(), ..Typing::default() };
+    let has_newer_stems = has_node(&plan, captured_types::scans_newer_stems);
+    let mut typing = Typing { is_strict, has_newer_stems, time_zone: time_zone.to_owned(), ..Typing::default() };
     collation::apply(typing.plan(plan)?, destination, names)
 }
 
@@ -104,6 +105,8 @@ struct Typing {
     /// Whether [`refusals`] apply. A materialized view is checked as a query when it is created, so that a new refusal does
     /// not stop an existing one. The catalog is exempt, because it represents types such as `regproc` as text.
     is_strict: bool,
+    /// Whether an input has a `tsvector` with the stems of PostgreSQL 18. The whole statement then uses these.
+    has_newer_stems: bool,
     /// The time zone of the session or the view.
     time_zone: String,
     widened: Vec<String>,

@@ -4,4 +4,5 @@
 
 pub(crate) mod ast;
 pub(crate) mod node_rule;
+pub(crate) mod origin;
 pub(crate) mod plan;

@@ -11,6 +11,11 @@ use daybook_text::{Token, TokenCursor};
 use super::index_parts::index_parts;
 use super::{Alter, AlterAction, Kind};
 
+/// `gist` is the same as `gin` here, and `ivfflat` the same as `hnsw`.
+const SEARCH_METHODS: [&str; 4] = ["GIN", "GIST", "HNSW", "IVFFLAT"];
+/// These tune how PostgreSQL builds a search index.
+const TUNING_OPTIONS: [&str; 5] = ["ef_construction", "fastupdate", "gin_pending_list_limit", "lists", "m"];
+
 /// The rest of `CREATE [UNIQUE] INDEX [CONCURRENTLY] [[IF NOT EXISTS] name] ON relation [USING method] (parts)
 /// [WITH (members = 'label')]`.
 pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Result<Kind, SqlError> {
@@ -21,13 +26,22 @@ pub(super) fn create_index(mut words: TokenCursor<'_>, kind: IndexKind) -> Resul
     words.expect("ON")?;
     words.accept(&["ONLY"]);
     let written_name = words.name()?;
+    let mut method = None;
     if words.accept(&["USING"]) && !words.accept_any(&["BTREE", "HASH"]) {
-        return Err(words.unexpected("btree or hash"));
+        method = SEARCH_METHODS.into_iter().find(|method| words.accept(&[method]));
+        if method.is_none() || kind != IndexKind::Plain {
+            return Err(words.unexpected(if method.is_none() {
+                "btree, hash, gin or hnsw"
+            } else {
+                "btree for a unique index"
+            }));
+        }
     }
 
-    let parts = index_parts(&mut words)?;
+    let parts = index_parts(&mut words, method)?;
     words.accept(&["NULLS", "DISTINCT"]);
-    let label = words.accept(&["WITH"]).then(|| label(&mut words)).transpose()?;
+    let ignored = if method.is_some() { &TUNING_OPTIONS[..] } else { &[] };
+    let label = words.accept(&["WITH"]).then(|| label_among(&mut words, ignored)).transpose()?.flatten();
     let options: [&[&str]; 3] = [&["WHERE"], &["INCLUDE"], &["NULLS", "NOT", "DISTINCT"]];
     if let Some(option) = options.into_iter().find(|option| words.sees(option)) {
         return Err(SqlError::unsupported(format!("an index with {} is not supported", option.join(" ")))
@@ -68,13 +82,21 @@ pub(super) fn alter_index(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> 
 /// Reads `(members = 'label')`.
 pub(super) fn label(words: &mut TokenCursor<'_>) -> Result<String, SqlError> {
     let at = words.position();
+    label_among(words, &[])?.ok_or_else(|| only_members().at(at))
+}
+
+fn label_among(words: &mut TokenCursor<'_>, ignored: &[&str]) -> Result<Option<String>, SqlError> {
+    let at = words.position();
     let mut options = view_options(words)?;
-    let Some(label) = options.remove(MEMBERS_OPTION).filter(|_| options.is_empty()) else {
-        return Err(SqlError::unsupported("only the option members is supported here")
-            .with_hint("omit the others")
-            .at(at));
-    };
-    check_label(&label).map(|()| label)
+    let label = options.remove(MEMBERS_OPTION);
+    if options.keys().any(|name| !ignored.contains(&name.as_str())) {
+        return Err(only_members().at(at));
+    }
+    label.map(|label| check_label(&label).map(|()| label)).transpose()
+}
+
+fn only_members() -> SqlError {
+    SqlError::unsupported("only the option members is supported here").with_hint("omit the others")
 }
 
 /// `DROP INDEX [CONCURRENTLY] [IF EXISTS] name [CASCADE | RESTRICT]`.

@@ -11,12 +11,20 @@ const OPERATOR_CLASSES: [&str; 3] = ["TEXT_OPS", "TEXT_PATTERN_OPS", "VARCHAR_PA
 /// The longest expression of an index. Each is evaluated for every changed row.
 const EXPRESSION_BYTES_MAX: usize = 4096;
 
-/// A list in parentheses. An index is read in both directions, so the order of a part is ignored.
-pub(super) fn index_parts(words: &mut TokenCursor<'_>) -> Result<Vec<IndexPart>, SqlError> {
+/// A list in parentheses. An index is read in both directions, so the order of a part is ignored. `method` is that of a
+/// search index.
+pub(super) fn index_parts(words: &mut TokenCursor<'_>, method: Option<&str>) -> Result<Vec<IndexPart>, SqlError> {
     words.expect_token(&Token::LParen)?;
     let mut parts = Vec::new();
     while parts.is_empty() || words.accept_token(&Token::Comma) {
         let written = part(words)?;
+        if let Some(method) = method {
+            let has_class = words.peek().is_some_and(|word| matches!(word.token, Token::Word(_)));
+            let class = has_class.then(|| words.qualified_name()).transpose()?.map(|(_, name)| name);
+            parts.push(IndexPart::Searched { method: method.to_lowercase(), class, searched: written.into() });
+            continue;
+        }
+
         parts.push(with_collation(written, words)?);
         words.accept_any(&OPERATOR_CLASSES);
         words.accept_any(&["ASC", "DESC"]);

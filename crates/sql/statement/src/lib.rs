@@ -340,13 +340,13 @@ fn lock(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     Ok(Kind::Nothing { tag: "LOCK TABLE" })
 }
 
-/// `pg_stat_statements` always exists, but instructions for PostgreSQL begin by creating it.
+/// These extensions always exist, but instructions for PostgreSQL begin by creating them.
 fn create_extension(mut words: TokenCursor<'_>) -> Result<Kind, SqlError> {
     words.expect_all(&["CREATE", "EXTENSION"])?;
     words.accept(&["IF", "NOT", "EXISTS"]);
     let at = words.byte();
     let name = words.identifier()?;
-    if name != "pg_stat_statements" {
+    if !matches!(&*name, "btree_gin" | "pg_stat_statements" | "pg_trgm" | "unaccent" | "vector") {
         let error = SqlError::unsupported(format!("extension \"{name}\" is not available"));
         return Err(error.with_hint("remove this statement; extensions cannot be installed").at_byte(words.text, at));
     }

@@ -285,7 +285,7 @@ pub(super) fn insert(
 }
 
 fn on_conflict(words: &mut TokenCursor<'_>) -> Result<OnConflict, SqlError> {
-    let parts = sees_token(words, &Token::LParen).then(|| super::index_parts::index_parts(words)).transpose()?;
+    let parts = sees_token(words, &Token::LParen).then(|| super::index_parts::index_parts(words, None)).transpose()?;
     let constraint = words.accept(&["ON", "CONSTRAINT"]).then(|| words.identifier()).transpose()?;
     if words.accept(&["DO", "NOTHING"]) {
         return Ok(OnConflict { parts, constraint, action: ConflictAction::Ignore });

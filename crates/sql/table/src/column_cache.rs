@@ -21,6 +21,7 @@
 //! - Reading: `scan`, `chunk` and `pages`. `hot` keeps columns in memory, and `extremes` answers from summaries.
 //!   `statistics` has the estimates for the planner.
 //! - Which chunks and rows a scan skips: `condition`, which compares values in the form of `key`.
+//! - Inverted indexes, and the search for the nearest vectors: `search`.
 
 mod bloom;
 mod cache;
@@ -35,6 +36,7 @@ mod options;
 mod pacing;
 mod pages;
 mod scan;
+mod search;
 mod set;
 mod statistics;
 mod stored_types;
@@ -47,6 +49,7 @@ pub use chunk::{Batches, Chunk, ColumnSource};
 pub use error::CacheError;
 pub use options::CacheOptions;
 pub use scan::{ChunkScan, Part};
+pub use search::{IndexedAs, Nearest, SearchIndex};
 pub use set::{CachedRelation, ChunkSet, SetIdentity};
 pub use statistics::statistics;
 pub use worker::WorkStatus;

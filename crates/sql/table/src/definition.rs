@@ -81,7 +81,7 @@ pub struct Column {
     pub missing_value: Option<String>,
     /// The expression after `DEFAULT`. Only writes with SQL use it.
     pub default: Option<String>,
-    /// The length of a `varchar`, or the decimal places of a time. Only writes use it.
+    /// The length of a `varchar` or a `vector`, or the decimal places of a time. Only writes use it.
     pub modifier: Option<u32>,
     /// The unit of a date or time that a record has as a plain number.
     pub unit: Option<TimeUnit>,

@@ -228,6 +228,7 @@ impl RelationTable {
 
         let rows: usize = parts.iter().map(|part| part.rows()).sum();
         let scan = ChunkScan {
+            indexes: &[],
             name: self.relation.to_string(),
             schema: self.schema(),
             projection,

@@ -1,6 +1,6 @@
-//! Ranges, `hstore`, network addresses and vectors. A *source* copies (*captures*) the tables of another database.
-//! These can have columns of such PostgreSQL types, and Daybook stores them as the text that PostgreSQL prints. This
-//! module reads that text, so that queries can compare the values and compute with them.
+//! Ranges, `hstore`, network addresses, vectors and the types of text search. A *source* copies (*captures*) the tables of
+//! another database. These can have columns of such PostgreSQL types, and Daybook stores them as the text that PostgreSQL
+//! prints. This module reads that text, so that queries can compare the values and compute with them.
 //!
 //! A query can spell a value in many ways. For example, `[1,3]` and `(0,4)` are the same `int4range`, which PostgreSQL
 //! prints as `[1,4)`. Every constant gets that printed form first, so that most types can test equality on the bytes.
@@ -11,14 +11,15 @@ mod range;
 mod vector;
 
 use arrow::datatypes::Field;
+use daybook_search::{Query, TextVector};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::is_space;
 
 pub use self::address::Address;
 pub use self::hstore::Hstore;
 pub use self::range::{Bound, Element, Range, Subtype};
-pub use self::vector::Vector;
-use crate::{COMPARISON_KEY, Zone};
+pub use self::vector::{VECTOR_DIMENSIONS_MAX, Vector};
+use crate::{Comparison, Zone};
 
 /// The length of a MAC address, in hexadecimal digits.
 const MAC_DIGITS: usize = 12;
@@ -33,10 +34,23 @@ pub enum CapturedType {
     /// The type `vector` of the extension pgvector.
     Vector,
     Range(Subtype),
+    /// A `tsvector` with the stems of PostgreSQL 18. It is accepted in place of the other one.
+    NewerTsvector,
+    Tsvector,
+    Tsquery,
 }
 
 impl CapturedType {
-    const PLAIN: [Self; 5] = [Self::Inet, Self::Cidr, Self::Macaddr, Self::Hstore, Self::Vector];
+    const PLAIN: [Self; 8] = [
+        Self::Inet,
+        Self::Cidr,
+        Self::Macaddr,
+        Self::Hstore,
+        Self::Vector,
+        Self::NewerTsvector,
+        Self::Tsvector,
+        Self::Tsquery,
+    ];
 
     /// The type that has this name in PostgreSQL.
     pub fn named(name: &str) -> Option<Self> {
@@ -45,7 +59,15 @@ impl CapturedType {
 
     /// The type of a column or of its elements.
     pub fn of_field(field: &Field) -> Option<Self> {
-        Self::named(field.metadata().get(COMPARISON_KEY)?)
+        if let Comparison::Typed(kind) = Comparison::of_field(field)? { Some(kind) } else { None }
+    }
+
+    pub fn is_of_search(self) -> bool {
+        self.is_tsvector() || self == Self::Tsquery
+    }
+
+    pub fn is_tsvector(self) -> bool {
+        matches!(self, Self::NewerTsvector | Self::Tsvector)
     }
 
     pub fn name(self) -> &'static str {
@@ -56,6 +78,9 @@ impl CapturedType {
             Self::Hstore => "hstore",
             Self::Vector => "vector",
             Self::Range(subtype) => subtype.range_name(),
+            Self::NewerTsvector => "tsvector_18",
+            Self::Tsvector => "tsvector",
+            Self::Tsquery => "tsquery",
         }
     }
 
@@ -68,6 +93,8 @@ impl CapturedType {
             Self::Hstore => Hstore::parse(text)?.to_string(),
             Self::Vector => Vector::parse(text)?.to_string(),
             Self::Range(subtype) => Range::parse(subtype, text, zone)?.to_string(),
+            Self::NewerTsvector | Self::Tsvector => TextVector::parse(text)?.to_string(),
+            Self::Tsquery => Query::parse(None, text)?.to_string(),
         })
     }
 
@@ -81,7 +108,7 @@ impl CapturedType {
         match self {
             Self::Inet | Self::Cidr => Some(Address::parse(value).ok()?.key()),
             Self::Macaddr => Some(value.to_owned()),
-            Self::Hstore => None,
+            Self::Hstore | Self::NewerTsvector | Self::Tsvector | Self::Tsquery => None,
             Self::Vector => Some(Vector::parse(value).ok()?.key()),
             Self::Range(subtype) => Some(Range::parse(subtype, value, Zone::UTC).ok()?.key()),
         }

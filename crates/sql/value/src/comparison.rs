@@ -46,8 +46,15 @@ impl Comparison {
         Self::decode(field.metadata().get(COMPARISON_KEY)?)
     }
 
+    /// What `UNORDERED 'name'` declares. Stored definitions name the types of text search in this way.
+    pub fn unordered(name: &str) -> Self {
+        let known = CapturedType::named(name).filter(|kind| kind.is_of_search());
+        known.map_or_else(|| Self::Unordered(name.to_owned()), Self::Typed)
+    }
+
     pub fn encode(&self) -> String {
         match self {
+            Self::Typed(kind) if kind.is_of_search() => ["unordered", kind.name()].join(SEPARATOR),
             Self::Char | Self::Citext | Self::Money | Self::Typed(_) => self.name().to_owned(),
             Self::Enum(kind) => ["enum", &kind.encode()].join(SEPARATOR),
             Self::Unordered(name) => ["unordered", name].join(SEPARATOR),
@@ -63,7 +70,7 @@ impl Comparison {
     pub fn decode(text: &str) -> Option<Self> {
         match text.split_once(SEPARATOR) {
             Some(("enum", rest)) => EnumType::decode(rest).map(Self::Enum),
-            Some(("unordered", name)) => Some(Self::Unordered(name.to_owned())),
+            Some(("unordered", name)) => Some(Self::unordered(name)),
             Some(("opaque", name)) => Some(Self::Opaque(name.to_owned())),
             Some(("collated", name)) => Collation::named(name).map(Self::Collated),
             Some(("collated enum", rest)) => {
@@ -83,6 +90,7 @@ impl Comparison {
         let list = |labels: &[String]| Vec::from_iter(labels.iter().map(|label| string(label))).join(", ");
         match self {
             Self::Char => "CHAR".to_owned(),
+            Self::Typed(kind) if kind.is_of_search() => format!("UNORDERED {}", string(kind.name())),
             Self::Citext | Self::Money | Self::Typed(_) => self.name().to_uppercase(),
             Self::Enum(kind) if kind.labels.is_empty() => "UNORDERED 'enum'".to_owned(),
             Self::Enum(kind) => format!("ENUM ({})", list(&kind.labels)),
@@ -153,7 +161,8 @@ impl Comparison {
     pub fn may_have_concatenation(&self) -> bool {
         match self {
             Self::Unordered(name) => name != "enum",
-            other => matches!(other, Self::Typed(CapturedType::Hstore | CapturedType::Vector)),
+            Self::Typed(kind) => kind.is_of_search() || matches!(kind, CapturedType::Hstore | CapturedType::Vector),
+            _ => false,
         }
     }
 
@@ -166,7 +175,8 @@ impl Comparison {
     pub fn is_unordered(&self) -> bool {
         match self {
             Self::Enum(kind) => kind.name.is_none() && kind.labels.is_empty(),
-            other => matches!(other, Self::Unordered(_) | Self::Opaque(_) | Self::Typed(CapturedType::Hstore)),
+            Self::Typed(kind) => kind.is_of_search() || *kind == CapturedType::Hstore,
+            other => matches!(other, Self::Unordered(_) | Self::Opaque(_)),
         }
     }
 

@@ -43,7 +43,7 @@ mod time_zone;
 
 pub use array_input::array_elements;
 pub use binary::{put_counted, put_sized, write_binary};
-pub use captured_type::{Address, Bound, CapturedType, Element, Hstore, Range, Subtype, Vector};
+pub use captured_type::{Address, Bound, CapturedType, Element, Hstore, Range, Subtype, VECTOR_DIMENSIONS_MAX, Vector};
 pub use cells::Cells;
 pub use collation::{Collation, LOCALE_KEY, Locale};
 pub use comparison::{COMPARISON_KEY, Comparison, money_digits};
@@ -58,7 +58,10 @@ pub use number::decimal_text;
 pub use numeric::{
     NUMERIC, Numeric, NumericError, NumericSum, PACKED_NUMERIC, Rounding, SmallNumeric, pack_numerics, unpack_numerics,
 };
-pub use pg_type::{PG_TYPE_KEY, VARCHAR_KEY, data_type_of, type_modifier, type_of_field, type_size};
+pub use pg_type::{
+    PG_TYPE_KEY, VARCHAR_KEY, VECTOR_OID, data_type_of, is_vector, type_for_clients, type_modifier, type_of_field,
+    type_of_oid, type_size,
+};
 pub use row_json::{JsonRows, JsonStyle, write_json};
 pub use text::{uuid_text, write_text};
 pub use time_input::{date_of_text, time_of_text, timestamp_of_text};

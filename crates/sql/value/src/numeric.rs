@@ -275,10 +275,14 @@ fn small_scaled(digits: &BigInt, power: i32) -> Option<i128> {
     i128::try_from(digits).ok()?.checked_mul(small_unit(power)?)
 }
 
+#[inline]
 fn small_quotient(dividend: i128, divisor: i128, rounding: Rounding) -> Option<i128> {
-    let quotient = dividend.checked_div(divisor)?;
-    let rest = dividend - quotient * divisor;
-    let sign = (rest.signum() * divisor.signum()) as i32;
+    // The processor divides only 64 bits in one instruction.
+    let (quotient, rest) = match (i64::try_from(dividend), i64::try_from(divisor)) {
+        (Ok(dividend), Ok(divisor @ 1..)) => ((dividend / divisor).into(), (dividend % divisor).into()),
+        _ => (dividend.checked_div(divisor)?, dividend % divisor),
+    };
+    let sign = (rest.signum() as i32) * (divisor.signum() as i32);
     Some(quotient + i128::from(rounding.correction(sign, rest.unsigned_abs() * 2 >= divisor.unsigned_abs())))
 }
 

@@ -4,15 +4,37 @@
 //! The Arrow type alone does not always decide. For example, `text`, `uuid` and `jsonb` are all strings. The metadata
 //! of the field then has the name of the type under [`PG_TYPE_KEY`].
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use postgres_types::{Kind, Type};
+
+use crate::{COMPARISON_KEY, CapturedType};
 
 /// The field metadata key that refines the Arrow type.
 pub const PG_TYPE_KEY: &str = "pg_type";
 /// The field metadata key that marks a `varchar`. It differs from `text` only when it is compared with a `char(n)`.
 pub const VARCHAR_KEY: &str = "varchar";
+
+/// pgvector's type has another OID in each database. Clients take one below 10,000 for a built-in type, and definitions
+/// have those from 16,384.
+pub const VECTOR_OID: u32 = 16_000;
+static VECTOR: LazyLock<Type> = LazyLock::new(|| Type::new("vector".into(), VECTOR_OID, Kind::Simple, "public".into()));
+
+/// Whether the column has the type `vector`, and is not an array of it.
+pub fn is_vector(field: &Field) -> bool {
+    *field.data_type() == DataType::Utf8
+        && field.metadata().get(COMPARISON_KEY).is_some_and(|name| name == CapturedType::Vector.name())
+}
+
+/// The type that the wire protocol names. It differs from [`type_of_field`] only for a `vector`, which is otherwise text.
+pub fn type_for_clients(field: &Field) -> Type {
+    if is_vector(field) { VECTOR.clone() } else { type_of_field(field) }
+}
+
+pub fn type_of_oid(oid: u32) -> Option<Type> {
+    if oid == VECTOR_OID { Some(VECTOR.clone()) } else { Type::from_oid(oid) }
+}
 
 /// Looks up a type with no Arrow equivalent by its name in the field metadata.
 fn marked_type(name: &str) -> Option<Type> {

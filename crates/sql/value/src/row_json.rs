@@ -50,6 +50,17 @@ impl JsonRows {
         Ok(Self { names, columns: columns.collect::<Result<_, _>>()?, zone })
     }
 
+    /// Writes the texts of these columns without quotes. They must be JSON, as the text of a `vector` is.
+    #[must_use]
+    pub fn with_json_in(mut self, names: &[String]) -> Self {
+        for (_, column) in self.names.iter().zip(&mut self.columns).filter(|(name, _)| names.contains(name)) {
+            if let Cells::Text(texts) = column {
+                *column = Cells::Json(texts.clone());
+            }
+        }
+        self
+    }
+
     /// Returns a row as an object. `row` must be less than the number of rows in the batch.
     pub fn object(&self, row: usize) -> Result<String, EncodeError> {
         let mut out = BytesMut::new();

@@ -24,6 +24,8 @@ use crate::source::numeric_and_array_types::{Extent, numeric};
 pub(crate) const DIMENSIONS_MAX: usize = 6;
 /// The first oid of an object that is not built into PostgreSQL.
 const FIRST_USER_OID: u32 = 16_384;
+/// This version of PostgreSQL has begun to stem some words differently, and a search must follow it.
+const NEWER_STEMS_SINCE: i32 = 18;
 /// The types that `COMPARED AS` accepts by their names.
 const COMPARED_BY_NAME: &str =
     "cidr citext daterange hstore inet int4range int8range macaddr money numrange tsrange tstzrange vector";
@@ -36,6 +38,7 @@ pub(crate) struct Types {
     new_labels: BTreeSet<(u32, Vec<u8>)>,
     /// Whether `known` was read after the last report. It can then have labels that the captured tables do not have yet.
     has_unreported_labels: bool,
+    has_newer_stems: bool,
 }
 
 #[derive(Debug)]
@@ -88,6 +91,7 @@ impl Types {
             self.known.insert(number(0), Type { schema: text(8), name: text(1), kind, delimiter, length });
         }
         self.has_unreported_labels = true;
+        self.has_newer_stems = connection.version() >= NEWER_STEMS_SINCE;
         Ok(())
     }
 
@@ -162,6 +166,7 @@ impl Types {
             }
             (_, "text" | "varchar" | "name" | "char") => return None,
             (_, "bpchar") => "CHAR".to_owned(),
+            (_, "tsvector") if self.has_newer_stems => "UNORDERED 'tsvector_18'".to_owned(),
             (_, name) if COMPARED_BY_NAME.split(' ').any(|known| known == name) => name.to_uppercase(),
             _ => format!("UNORDERED {}", quoted(&found.name)),
         })

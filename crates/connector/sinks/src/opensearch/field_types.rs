@@ -12,7 +12,7 @@
 
 use arrow::datatypes::Field;
 use daybook_connector_api::sink::{TargetError, TargetSpec};
-use daybook_value::{JsonShape, type_of_field};
+use daybook_value::{JsonShape, is_vector, type_of_field};
 use serde_json::Value;
 
 use super::nested_fields;
@@ -114,7 +114,7 @@ fn type_of(field: &Value) -> &str {
 }
 
 impl Values {
-    /// `None` for bytes, which are only stored.
+    /// `None` for bytes, which are only stored, and for a vector, whose form follows its field.
     fn of_column(column: &Field) -> Option<Self> {
         // The name of an array type is that of its element after an underscore.
         Some(match type_of_field(column).name().trim_start_matches('_') {
@@ -126,6 +126,7 @@ impl Values {
             "date" | "timestamp" | "timestamptz" => Self::Times,
             "json" | "jsonb" => Self::Unknown,
             "bytea" => return None,
+            _ if is_vector(column) => return None,
             _ => Self::Texts,
         })
     }

@@ -7,7 +7,7 @@
 
 use arrow::datatypes::Field;
 use daybook_connector_api::sink::{Epoch, SinkMode, TargetError, TargetSpec, check_owner};
-use daybook_value::type_of_field;
+use daybook_value::{is_vector, type_of_field};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -22,6 +22,8 @@ pub(super) struct Index {
     /// Whether it is a data stream or an alias, whose indexes change. They take only appends, which an earlier writer can
     /// repeat without harm.
     pub rolls_over: bool,
+    /// The columns of the type `vector` that are written as arrays. One that has a field for texts stays a text.
+    pub arrays: Vec<String>,
     /// If it rolls over, the index that got its writes when the fields were last checked and added.
     prepared: Option<History>,
 }
@@ -41,7 +43,7 @@ impl Index {
         name: String,
         owner: Option<&str>,
     ) -> Result<Self, TargetError> {
-        let mut index = Self { name, rolls_over: false, prepared: None };
+        let mut index = Self { name, rolls_over: false, arrays: Vec::new(), prepared: None };
         let name = &index.name;
 
         // The fields are added afterwards, so that those of an index template take precedence.
@@ -64,7 +66,10 @@ impl Index {
             )));
         }
         check_fields(spec, name, &indexes)?;
-        add_fields(client, spec, name, &Vec::from_iter(indexes.values())).await?;
+        let is_array = |column: &&String| indexes.values().all(|own| takes_arrays(field_of(column, &own["mappings"])));
+        let vectors = spec.schema.fields().iter().filter(|field| is_vector(field)).map(|field| field.name());
+        index.arrays = vectors.filter(is_array).cloned().collect();
+        add_fields(client, (spec, &index.arrays), name, &Vec::from_iter(indexes.values())).await?;
 
         // Only the error matters here. It refuses a data stream or an alias that could lose confirmed writes in a
         // crash.
@@ -87,7 +92,7 @@ impl Index {
 
         let indexes: Map<String, Value> = client.get(&format!("{}/_mapping", self.name)).await?.json()?;
         check_fields(spec, &self.name, &indexes)?;
-        add_fields(client, spec, &written.index, &Vec::from_iter(indexes.get(&written.index))).await?;
+        add_fields(client, (spec, &self.arrays), &written.index, &Vec::from_iter(indexes.get(&written.index))).await?;
         self.prepared = Some(written);
         Ok(())
     }
@@ -186,15 +191,23 @@ fn check_fields(spec: &TargetSpec, name: &str, indexes: &Map<String, Value>) -> 
 }
 
 /// Adds the fields to `name` that none of its `indexes` has.
-async fn add_fields(client: &Client, spec: &TargetSpec, name: &str, indexes: &[&Value]) -> Result<(), TargetError> {
+async fn add_fields(
+    client: &Client,
+    (spec, arrays): (&TargetSpec, &[String]),
+    name: &str,
+    indexes: &[&Value],
+) -> Result<(), TargetError> {
     let path = format!("{name}/_mapping");
     let mut properties =
         Map::from_iter(spec.schema.fields().iter().map(|field| (field.name().clone(), mapping(field))));
+    // A field for a search by vector depends on the server and on the metric, so only a user can define one.
+    let numbers = json!({"type": "float", "index": false, "doc_values": false});
+    properties.extend(arrays.iter().map(|column| (column.clone(), numbers.clone())));
     // For JSON columns whose structure the query determines, the parts get fields too, so that they can be
     // searched.
     let mut nested = nested_fields::searchable(&spec.json_shapes);
     for existing in indexes {
-        properties.retain(|column, _| !is_mapped(column, &existing["mappings"]));
+        properties.retain(|column, _| field_of(column, &existing["mappings"]).is_null());
         nested = nested_fields::missing(nested, &existing["mappings"]);
     }
     if !nested.is_empty() {
@@ -218,8 +231,12 @@ async fn add_fields(client: &Client, spec: &TargetSpec, name: &str, indexes: &[&
     Ok(())
 }
 
-fn is_mapped(column: &str, mappings: &Value) -> bool {
-    !column.split('.').fold(mappings, |parent, part| &parent["properties"][part]).is_null()
+fn field_of<'m>(column: &str, mappings: &'m Value) -> &'m Value {
+    column.split('.').fold(mappings, |parent, part| &parent["properties"][part])
+}
+
+fn takes_arrays(field: &Value) -> bool {
+    field.is_null() || matches!(field["type"].as_str(), Some("float" | "double" | "knn_vector" | "dense_vector"))
 }
 
 fn mapping(field: &Field) -> Value {

@@ -7,7 +7,7 @@
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 use daybook_session::{RowError, to_sql_error};
-use daybook_value::{NUMERIC, type_of_field};
+use daybook_value::{NUMERIC, type_for_clients};
 use postgres_types::Type;
 
 use super::{BATCH_BYTES, BATCH_ROWS_MAX, Split, Splitter, malformed};
@@ -68,7 +68,7 @@ impl Splitter for Tuples {
 
 impl Tuples {
     pub fn new(fields: &[Field]) -> Self {
-        let column = |field: &Field| (field.name().clone(), type_of_field(field), decoded_type(field.data_type()));
+        let column = |field: &Field| (field.name().clone(), type_for_clients(field), decoded_type(field.data_type()));
         Self { columns: fields.iter().map(column).collect(), has_begun: false, has_ended: false }
     }
 }

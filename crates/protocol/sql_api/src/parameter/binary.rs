@@ -5,7 +5,7 @@
 use datafusion::arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use daybook_session::SqlError;
-use daybook_value::{days_of_pg, decimal_text, micros_of_pg, uuid_text};
+use daybook_value::{VECTOR_OID, Vector, days_of_pg, decimal_text, micros_of_pg, uuid_text};
 use postgres_types::{Kind, Type};
 
 use super::array::array_of_binary;
@@ -49,6 +49,9 @@ pub(super) fn decode(pg_type: &Type, bytes: &[u8], time_zone: &str) -> Result<Sc
             ScalarValue::Utf8(Some(utf8(bytes)?.to_owned()))
         }
         Type::INET | Type::CIDR => ScalarValue::Utf8(Some(captured::address(bytes).ok_or_else(invalid)?)),
+        _ if pg_type.oid() == VECTOR_OID => {
+            ScalarValue::Utf8(Some(Vector::of_binary(bytes).ok_or_else(invalid)?.to_string()))
+        }
         _ => match pg_type.kind() {
             Kind::Array(element) => array_of_binary(pg_type, element, bytes, time_zone)?,
             Kind::Range(element) => ScalarValue::Utf8(Some(captured::range(pg_type, element, bytes)?)),

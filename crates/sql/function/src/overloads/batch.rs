@@ -32,6 +32,10 @@ pub(crate) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
     /// A row from which the argument can be read, if that is the same in all rows and is not NULL.
     pub fn constant(&self, at: usize) -> Option<&Row<'a>> {
         let column = &self.first.columns[at];

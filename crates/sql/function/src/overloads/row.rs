@@ -203,6 +203,7 @@ pub(super) fn array(results: Vec<Datum>, data_type: &DataType) -> Result<ArrayRe
     }
     Ok(match data_type {
         DataType::Boolean => Arc::new(each!(Bool).collect::<BooleanArray>()),
+        DataType::Float32 => cast(&each!(Float).collect::<Float64Array>(), data_type)?,
         DataType::Float64 => Arc::new(each!(Float).collect::<Float64Array>()),
         DataType::Decimal128(..) => {
             Arc::new(each!(Decimal).collect::<Decimal128Array>().with_data_type(data_type.clone()))

@@ -13,7 +13,7 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
 use datafusion::common::{DFSchema, Result, exec_datafusion_err};
 use datafusion::logical_expr::{Expr, ExprSchemable};
-use daybook_value::{COMPARISON_KEY, CapturedType, PG_TYPE_KEY, Subtype, Zone, write_json};
+use daybook_value::{COMPARISON_KEY, CapturedType, Comparison, PG_TYPE_KEY, Subtype, Zone, write_json};
 
 use super::evaluate;
 use super::row::cells;
@@ -37,6 +37,8 @@ pub enum Type {
     Numeric,
     /// A result with this scale.
     Decimal(i8),
+    /// A result of the type `real`.
+    Float4,
     Bytea,
     Json,
     Jsonb,
@@ -56,13 +58,14 @@ pub enum Type {
     Captured(CapturedType),
 }
 
-const NAMES: [(&str, Type); 22] = [
+const NAMES: [(&str, Type); 23] = [
     ("unknown", Type::Null),
     ("text", Type::Text),
     ("bool", Type::Bool),
     ("int", Type::Int),
     ("bigint", Type::BigInt),
     ("real", Type::Real),
+    ("float4", Type::Float4),
     ("float8", Type::Float),
     ("numeric", Type::Numeric),
     ("decimal0", Type::Decimal(0)),
@@ -165,6 +168,7 @@ impl Type {
             Self::Bool => DataType::Boolean,
             Self::Int => DataType::Int32,
             Self::BigInt => DataType::Int64,
+            Self::Float4 => DataType::Float32,
             Self::Real | Self::Float => DataType::Float64,
             Self::Decimal(scale) => DataType::Decimal128(WHOLE_DIGITS + scale.unsigned_abs(), *scale),
             Self::Bytea => DataType::Binary,
@@ -178,11 +182,14 @@ impl Type {
         }
     }
 
-    pub(super) fn field(&self, name: &str, zone: &str) -> FieldRef {
+    pub(crate) fn field(&self, name: &str, zone: &str) -> FieldRef {
         let data_type = self.data_type(zone);
         Arc::new(match self {
             Self::Json | Self::Jsonb => marked(name, data_type, self.name()),
-            Self::Captured(kind) => Field::new(name, data_type, true).with_metadata([(COMPARISON_KEY, kind.name())]),
+            Self::Captured(kind) => {
+                let comparison = Comparison::Typed(*kind).encode();
+                Field::new(name, data_type, true).with_metadata([(COMPARISON_KEY, comparison.as_str())])
+            }
             _ => Field::new(name, data_type, true),
         })
     }
@@ -198,6 +205,7 @@ impl Type {
             (Self::Null | Self::Text, _)
             | (Self::Int, Self::Numeric | Self::BigInt)
             | (_, Self::Any | Self::AnyAsJson) => 1,
+            (Self::Captured(CapturedType::NewerTsvector), Self::Captured(CapturedType::Tsvector)) => 0,
             (Self::Captured(CapturedType::Cidr), Self::Captured(CapturedType::Inet)) => 1,
             (Self::Int | Self::Real | Self::Numeric, Self::Float)
             | (Self::Date | Self::Timestamp, Self::Timestamptz)

@@ -71,7 +71,7 @@ impl ExprPlanner for Operators {
     }
 }
 
-/// The function for an operator of ranges, `hstore`, network addresses or vectors. The annotation of such a type is often
+/// The function for an operator of ranges, `hstore`, network addresses, vectors or search. The annotation of such a type is often
 /// missing here. If the other operand does not show the type either, the typing pass corrects the choice.
 fn of_captured_type(
     op: &BinaryOperator,
@@ -80,8 +80,13 @@ fn of_captured_type(
     schema: &DFSchema,
 ) -> Result<Option<&'static str>> {
     use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
-    if matches!(op, And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | StringConcat) {
+    if matches!(op, And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq) {
         return Ok(None);
+    }
+    if *op == StringConcat {
+        let is_of_search =
+            |side: &&Expr| matches!(Type::of_expr(side, schema), Type::Captured(kind) if kind.is_of_search());
+        return Ok(operator_function("||").filter(|_| kinds[0].is_string() && sides.iter().all(is_of_search)));
     }
 
     let symbol = match op {
@@ -92,7 +97,9 @@ fn of_captured_type(
         (0..2).any(|at| kinds[at].is_string() && !matches!(sides[at], Expr::Literal(..) | Expr::Placeholder(_)));
     let is_own = match symbol.as_str() {
         "<->" | "<=>" | "<#>" | "<+>" | "<<=" | ">>=" | "-|-" | "&<" | "&>" => true,
+        "<%" | "%>" | "<<%" | "%>>" | "<<->" | "<->>" | "<<<->" | "<->>>" => true,
         _ if !kinds.iter().any(DataType::is_string) => false,
+        "%" => kinds.iter().all(|kind| kind.is_string() || kind.is_null()),
         "@>" | "<@" if kinds.iter().any(|kind| kind.is_temporal() || kind.is_numeric()) => true,
         "&&" | "<<" | ">>" if has_text_column && kinds.iter().all(|kind| kind.is_string() || kind.is_null()) => true,
         _ => sides.iter().any(|side| is_captured(side, schema)),

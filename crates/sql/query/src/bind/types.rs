@@ -131,9 +131,15 @@ impl TypePlanner for ComparedTypes {
         if let Some(field) = self.others.plan_type_field(sql_type)? {
             return Ok(Some(field));
         }
-        let SqlType::Custom(name, _) = sql_type else { return Ok(None) };
-        let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(folded);
-        let comparison = parts.next().and_then(|name| self.comparison(parts.next().as_deref(), &name));
+        let comparison = match sql_type {
+            SqlType::TsVector => Some(Comparison::Typed(CapturedType::Tsvector)),
+            SqlType::TsQuery => Some(Comparison::Typed(CapturedType::Tsquery)),
+            SqlType::Custom(name, _) => {
+                let mut parts = name.0.iter().rev().filter_map(|part| part.as_ident()).map(folded);
+                parts.next().and_then(|name| self.comparison(parts.next().as_deref(), &name))
+            }
+            _ => None,
+        };
         let Some(encoded) = comparison.map(|comparison| comparison.encode()) else { return Ok(None) };
         Ok(Some(Arc::new(Field::new("", DataType::Utf8, true).with_metadata([(COMPARISON_KEY, encoded.as_str())]))))
     }

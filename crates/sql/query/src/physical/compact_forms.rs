@@ -1,7 +1,7 @@
 //! Lets the operators of a query work on the *compact forms* of values, where a scan can return these.
 //!
 //! The column cache can return a text as a view, a uuid as an integer, a `numeric` as its digits, and a property of a JSON
-//! document without that document. Such a value is a *variant* of a column. This pass goes down the plan. Each node replaces
+//! document without that document, a vector as its floats, and the lexemes that a search index has found. Such a value is a *variant* of a column. This pass goes down the plan. Each node replaces
 //! what it can in its expressions (`uses.rs`), and asks its inputs for the variants that it then needs.
 //!
 //! ```text
@@ -27,9 +27,10 @@ use datafusion::logical_expr::{Aggregate, Expr, Join, LogicalPlan, Projection, T
 use daybook_function::Form;
 
 use self::uses::Uses;
-use self::variant::{MARK, passed_column};
-pub use self::variant::{ScanValue, ScanValues, Variant};
+use self::variant::MARK;
+pub use self::variant::{ScanValue, ScanValues, SearchedValue, SearchedValues, Variant};
 use super::scans;
+use crate::walk::origin::{passed_column, unaliased};
 use crate::walk::plan::{columns, has_node, on_expr, on_plan};
 
 /// Limits the depth of the recursion.
@@ -232,11 +233,4 @@ fn provide_all(
 ) -> Result<Vec<Arc<LogicalPlan>>> {
     let provided = inputs.into_iter().zip(&wanted).map(|(input, wanted)| provide(Arc::unwrap_or_clone(input), wanted));
     provided.map(|input| input.map(Arc::new)).collect()
-}
-
-fn unaliased(mut value: &Expr) -> &Expr {
-    while let Expr::Alias(alias) = value {
-        value = &alias.expr;
-    }
-    value
 }

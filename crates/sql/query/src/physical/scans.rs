@@ -25,7 +25,7 @@ use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::future::{BoxFuture, ready};
 
-use super::compact_forms::ScanValues;
+use super::compact_forms::{ScanValues, SearchedValue, SearchedValues};
 use crate::walk::plan::on_plan;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -92,6 +92,17 @@ pub(super) fn has_variants(scan: &TableScan) -> bool {
     let accepts =
         |own: &PlannedScan| *own.has_variants.get_or_init(|| own.with_values(ScanValues::default()).is_some());
     source_as_provider(&scan.source).is_ok_and(|provider| provider.downcast_ref().is_some_and(accepts))
+}
+
+/// What a scan in the result of [`plan`] can return from its search indexes.
+pub(super) fn searched_values(scan: &TableScan) -> Vec<SearchedValue> {
+    let found = Arc::new(SearchedValues::default());
+    if let Ok(provider) = source_as_provider(&scan.source)
+        && let Some(plan) = provider.downcast_ref::<PlannedScan>().and_then(|own| own.plan.get())
+    {
+        plan.with_new_state(Arc::clone(&found) as _);
+    }
+    found.0.get().cloned().unwrap_or_default()
 }
 
 /// The same scan with other columns. It must have variants.

@@ -279,6 +279,7 @@ fn registered(data_type: &DataType) -> Option<&'static str> {
         "regclass" => Some("daybook_regclass"),
         "regtype" => Some("daybook_regtype"),
         "regnamespace" => Some("daybook_regnamespace"),
+        "regconfig" => Some("daybook_regconfig"),
         "regproc" | "regprocedure" | "regoper" | "regrole" => Some("daybook_text"),
         _ => None,
     }

@@ -90,12 +90,13 @@ fn is_interval(step: &Expr) -> bool {
     }
 }
 
-/// `@`, `|/`, `||/` and `~`, and `-` before a rank.
+/// `@`, `|/`, `||/`, `~` and `!!`, and `-` before a rank.
 pub(super) fn prefix_operator(expr: &mut Expr) {
     let Expr::UnaryOp { op, expr: value } = &*expr else { return };
     let double = || vec![cast((**value).clone(), DataType::DoublePrecision)];
     *expr = match op {
         UnaryOperator::PGAbs => call("abs", vec![(**value).clone()]),
+        UnaryOperator::PGPrefixFactorial => call("tsquery_not", vec![(**value).clone()]),
         UnaryOperator::PGSquareRoot => call("sqrt", double()),
         UnaryOperator::PGCubeRoot => call("cbrt", double()),
         UnaryOperator::Minus if is_rank(value) => {

@@ -18,10 +18,10 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DataFusionError, Result};
 use datafusion::logical_expr::expr::{InSubquery, ScalarFunction, SetComparison, WindowFunctionDefinition};
-use datafusion::logical_expr::{BinaryExpr, Cast, Expr, Operator, TryCast, cast, when};
+use datafusion::logical_expr::{BinaryExpr, Cast, Expr, LogicalPlan, Operator, TryCast, cast, when};
 use daybook_function::{
     COMPARED_WITH_CONSTANTS, ComparedText, Fold, Type, accepts_every_type, bind, change_of_case, external,
-    operator_function, overloaded, parameter_types, read_as,
+    operator_function, overloaded, parameter_types, read_as, use_newer_stems,
 };
 use daybook_text::{SqlError, sqlstate};
 use daybook_value::{CapturedType, Comparison, NUMERIC, Subtype};
@@ -88,11 +88,14 @@ impl Typing {
     fn own_operation(&self, expr: &mut Expr, schema: &DFSchema) -> Result<Option<Expr>> {
         match expr {
             Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
-                target_of(field).map(|to| self.cast(take(&mut **value), &to, field.data_type(), schema)).transpose()
+                let to =
+                    target_of(field).map(|to| if let Comparison::Typed(kind) = to { self.stemmed(kind) } else { to });
+                to.map(|to| self.cast(take(&mut **value), &to, field.data_type(), schema)).transpose()
             }
             Expr::BinaryExpr(BinaryExpr { left, op, right })
                 if !is_comparison(*op)
-                    && *op != Operator::StringConcat
+                    && (*op != Operator::StringConcat
+                        || [left.as_ref(), right].iter().all(|side| may_be_of_search(side, schema)))
                     && (is_captured(left, schema) || is_captured(right, schema)) =>
             {
                 self.operator(&op.to_string(), vec![take(&mut **left), take(&mut **right)], schema).map(Some)
@@ -108,6 +111,11 @@ impl Typing {
         if matches!(call.name(), "lower" | "upper") {
             return self.bound(call, schema);
         }
+        if call.name() == "length"
+            && call.args.iter().any(|value| captured_type(value, schema).is_some_and(CapturedType::is_tsvector))
+        {
+            return self.call("daybook_lexemes", take(&mut call.args), schema).map(Some);
+        }
         if let Some((_, symbol)) = OPERATORS.iter().find(|(name, _)| *name == call.name())
             && call.args.iter().take(2).any(|value| is_captured(value, schema))
         {
@@ -120,7 +128,7 @@ impl Typing {
         if !wanted.iter().chain([&result]).any(|kind| matches!(kind, Type::Captured(_))) {
             return Ok(None);
         }
-        // Otherwise `name <-> 'abc'` would read both texts as vectors.
+        // Otherwise `name <=> 'abc'` would read both texts as vectors.
         if let Some(symbol) = call.name().strip_prefix("operator")
             && !call.args.iter().any(|value| is_captured(value, schema))
         {
@@ -154,6 +162,13 @@ impl Typing {
     /// Chooses the signature of `call`, converts the arguments to it, records the choice (`bind`), and annotates the
     /// result. Fails if an argument has an annotated type that the parameter does not accept.
     fn resolve_overload(&self, mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
+        if self.has_newer_stems
+            && let Some((parameters, _)) = parameter_types(&call, schema)?
+        {
+            refuse_older_stems(&call, schema)?;
+            use_newer_stems(&mut call, &parameters);
+        }
+
         let (wanted, result) = parameter_types(&call, schema)?.unwrap_or((Vec::new(), Type::Null));
         let name = call.name().to_owned();
         for (value, wanted) in call.args.iter_mut().zip(wanted) {
@@ -166,8 +181,13 @@ impl Typing {
         }
         bind(&mut call, schema)?;
 
-        let comparison = if let Type::Captured(kind) = result { Some(Comparison::Typed(kind)) } else { None };
+        let comparison = if let Type::Captured(kind) = result { Some(self.stemmed(kind)) } else { None };
         Ok(marked(Expr::ScalarFunction(call), comparison))
+    }
+
+    /// The annotation of a value of this type that the statement computes.
+    fn stemmed(&self, kind: CapturedType) -> Comparison {
+        Comparison::Typed(if self.has_newer_stems && kind.is_tsvector() { CapturedType::NewerTsvector } else { kind })
     }
 
     /// Casts `value` to the annotated type `to`. `data_type` is its Arrow type, which is `text` or an array of it.
@@ -287,6 +307,22 @@ impl Typing {
     }
 }
 
+pub(super) fn scans_newer_stems(node: &LogicalPlan) -> bool {
+    matches!(node, LogicalPlan::TableScan(scan) if scan.projected_schema.fields().iter().any(|field| {
+        CapturedType::of_field(field) == Some(CapturedType::NewerTsvector)
+    }))
+}
+
+/// The queries of the statement would miss some words of such a column.
+fn refuse_older_stems(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
+    if call.args.iter().all(|value| captured_type(value, schema) != Some(CapturedType::Tsvector)) {
+        return Ok(());
+    }
+    let message =
+        "a statement cannot combine a tsvector that has the stems of PostgreSQL 18 with one that has older stems";
+    Err(external(SqlError::unsupported(message).with_hint("use to_tsvector on the text, or search in two statements")))
+}
+
 /// Refuses `expr` if it would read an operand as text although that has another type.
 fn check_operands(expr: &mut Expr, schema: &DFSchema) -> Result<()> {
     let other_type = |value: &Expr| of(value, schema).filter(|found| !found.is_text());
@@ -386,6 +422,10 @@ fn captured_type(value: &Expr, schema: &DFSchema) -> Option<CapturedType> {
 
 fn is_captured(value: &Expr, schema: &DFSchema) -> bool {
     captured_type(value, schema).is_some()
+}
+
+fn may_be_of_search(value: &Expr, schema: &DFSchema) -> bool {
+    is_open(value) || captured_type(value, schema).is_some_and(CapturedType::is_of_search)
 }
 
 fn type_name(value: &Expr, schema: &DFSchema) -> String {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use daybook_handle::{Cut, ShardClient};
 use daybook_query::SqlError;
 use daybook_sql_catalog::SqlCatalog;
+use daybook_table::column_cache::SearchIndex;
 use daybook_table::write::Writes;
 use daybook_table::{Relation, ScanReport, TableDefinition};
 use daybook_text::is_temporary;
@@ -123,6 +124,10 @@ impl ReadAt {
                 }
             }
         });
+    }
+
+    pub fn note_search(&self, relation: &ViewHandle, index: &SearchIndex) {
+        self.note_read(|| format!("Search index on {} ({})", relation.name(), index.column_names().join(", ")));
     }
 
     /// Adds a line to the output of EXPLAIN, if that is running.

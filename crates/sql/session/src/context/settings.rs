@@ -531,6 +531,8 @@ impl Settings {
 fn key_of(name: &str) -> Result<Cow<'static, str>, SqlError> {
     let lower = name.to_ascii_lowercase();
     match lower.split_once('.') {
+        Some(("pg_trgm", _)) => Err(SqlError::unsupported("the thresholds of pg_trgm cannot be read or changed")
+            .with_hint("compare the result of similarity or word_similarity with your threshold")),
         Some((prefix, rest)) if !matches!(prefix, "" | "daybook") && !rest.is_empty() => Ok(lower.into()),
         _ => find(name).map(|row| row.name.into()),
     }

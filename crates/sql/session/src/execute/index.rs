@@ -120,5 +120,6 @@ fn label(part: &IndexPart) -> String {
             let function = String::from_iter(expression.chars().take_while(|c| c.is_alphanumeric() || *c == '_'));
             if function.is_empty() { "expr".to_owned() } else { function.to_lowercase() }
         }
+        IndexPart::Searched { searched, .. } => label(searched),
     }
 }

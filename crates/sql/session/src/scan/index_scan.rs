@@ -21,10 +21,9 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::utils::{split_binary, split_conjunction};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, SortExpr, TableScan};
+use daybook_query::comparable_form;
 use daybook_types::Lsn;
-use daybook_view::{
-    FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, RangeRows, SnapshotError, ViewHandle, comparable_form,
-};
+use daybook_view::{FirstRows, IndexKey, KeyPart, KeyRange, LOOKUP_ROWS_MAX, RangeRows, SnapshotError, ViewHandle};
 
 use crate::context::read_at::ReadAt;
 use crate::scan::computed::Computed;
@@ -34,6 +33,8 @@ use crate::scan::relations::{TopicScan, ViewScan};
 const RIVALS_MAX: usize = 4;
 /// The most terms of an `OR` that get a range each.
 const ALTERNATIVES_MAX: usize = 64;
+/// If a search index serves a filter, it is faster than testing more rows than these.
+const SEARCHED_ROWS_MAX: usize = 64;
 
 /// A way to read the rows of a query from the key or from an index. Its values can be parameters.
 #[derive(Clone, Debug)]
@@ -81,8 +82,16 @@ pub(crate) fn read_range(
     filters: &[Expr],
 ) -> Result<Option<RecordBatch>, SnapshotError> {
     let scans = RangeScan::rivals(view, RangeScan::all(view, filters, &[], state), None);
-    let choices = scans.iter().filter_map(|scan| Some(vec![scan.with_values(&[], None, LOOKUP_ROWS_MAX)?]));
-    Ok(read_narrowest((view, at), lsn, choices.collect(), None, LOOKUP_ROWS_MAX)?.map(|found| found.rows))
+    let rows_max = range_rows_max(view, filters);
+    let choices = scans.iter().filter_map(|scan| Some(vec![scan.with_values(&[], None, rows_max)?]));
+    Ok(read_narrowest((view, at), lsn, choices.collect(), None, rows_max)?.map(|found| found.rows))
+}
+
+/// The most rows for which a range is better than a scan with these filters.
+pub(crate) fn range_rows_max(view: &ViewHandle, filters: &[Expr]) -> usize {
+    let indexes = view.search_indexes(&view.schema());
+    let is_searched = indexes.iter().any(|index| filters.iter().any(|filter| index.is_used_by(filter)));
+    if is_searched { SEARCHED_ROWS_MAX } else { LOOKUP_ROWS_MAX }
 }
 
 /// Reads the choice of ranges that has the fewest rows. `None` if each has too many, or is not ready.

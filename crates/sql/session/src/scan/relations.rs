@@ -288,7 +288,7 @@ impl ViewScan {
 
         let parts = self.view.scan_parts(at, state.config().target_partitions()).map_err(failed)?;
         let explain = |_: &str, error: SnapshotError| snapshot_error(&error);
-        let scan = StoredScan { relation: &self.view, schema, reports_size: self.reports_size, explain };
+        let scan = StoredScan { relation: &self.view, at: &self.at, schema, reports_size: self.reports_size, explain };
         scan.plan(state, parts, projection, filters)
     }
 }

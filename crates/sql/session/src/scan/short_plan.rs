@@ -30,6 +30,7 @@ mod first_rows;
 mod given_rows;
 mod grouping;
 mod join;
+mod nearest;
 mod read;
 mod refusal;
 mod row_order;

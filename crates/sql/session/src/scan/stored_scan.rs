@@ -13,9 +13,12 @@ use datafusion::physical_plan::ExecutionPlan;
 use daybook_table::column_cache::ChunkScan;
 use daybook_view::{ExplainError, ScanParts, ViewHandle};
 
+use crate::context::read_at::ReadAt;
+
 /// How a query sees a stored relation.
 pub(crate) struct StoredScan<'a> {
     pub relation: &'a ViewHandle,
+    pub at: &'a ReadAt,
     pub schema: SchemaRef,
     /// Whether the user may learn the number of rows.
     pub reports_size: bool,
@@ -31,12 +34,18 @@ impl StoredScan<'_> {
         projection: Option<&[usize]>,
         filters: &[Expr],
     ) -> Result<Arc<dyn ExecutionPlan>> {
+        let indexes = self.relation.search_indexes(&self.schema);
+        for index in indexes.iter().filter(|index| filters.iter().any(|filter| index.is_used_by(filter))) {
+            self.at.note_search(self.relation, index);
+        }
+
         let scan = ChunkScan {
             name: self.relation.name(),
             parts: parts.into_parts(&self.schema, self.explain),
             schema: self.schema,
             projection,
             filters,
+            indexes: &indexes,
             threads: state.config().target_partitions(),
             source_metric: "rows_from_store",
             shows_counts: self.reports_size,

@@ -159,8 +159,13 @@ impl TopicScan {
         let schema = self.schema();
         match stored {
             StoredRows::All(parts) => {
-                let scan =
-                    StoredScan { relation: &table.rows, schema, reports_size: self.reports_size, explain: table_error };
+                let scan = StoredScan {
+                    relation: &table.rows,
+                    at: &self.at,
+                    schema,
+                    reports_size: self.reports_size,
+                    explain: table_error,
+                };
                 scan.plan(state, parts, projection, filters)
             }
             StoredRows::Found(batches) => {

@@ -20,6 +20,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
 use datafusion::arrow::array::{ArrayRef, RecordBatch};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
@@ -116,8 +117,12 @@ impl Chunk {
         let (sources, columns) = sources.iter().map(adapt).unzip();
 
         let stored = Arc::clone(earlier_file.as_ref().map_or(stored, |file| &file.stored));
-        let summary = Summary { covers: summary.covers.clone(), columns, ..*summary };
+        let summary = Summary { covers: summary.covers.clone(), columns, indexes: summary.indexes.clone(), ..*summary };
         Self::of_file(*id, summary, *size, set, Some(EarlierFile { stored, sources }))
+    }
+
+    pub(crate) fn position_in_file(&self, column: usize) -> Option<usize> {
+        if let ColumnSource::Stored(in_file) = self.source_of(column) { Some(in_file) } else { None }
     }
 
     fn source_of(&self, column: usize) -> ColumnSource {
@@ -170,6 +175,12 @@ impl Chunk {
         let pages = BTreeMap::from([(in_file, self.0.summary.columns[column].pages)]);
         let batches = self.open(&pages, rows, batch_rows, |footer| footer.with_dictionary(in_file));
         batches.inspect_err(|error| self.discard(error)).map(Some)
+    }
+
+    pub(crate) fn read_extent(&self, extent: &Extent) -> Result<Bytes, CacheError> {
+        let ChunkInner { id, files, .. } = &*self.0;
+        let read = || extent.read(&files.open(*id)?, &files.path(*id));
+        read().inspect_err(|error| self.discard(error))
     }
 
     /// False only if the Bloom filter of the column has none of the hashes.

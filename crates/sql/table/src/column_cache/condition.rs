@@ -14,18 +14,18 @@ mod hot;
 mod key_filter;
 mod rows;
 
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 
 use daybook_function::Form;
+use daybook_search::Requirement;
 
-pub(crate) use self::filters::evaluate;
 pub(crate) use self::hints::Hint;
 use self::key_filter::{KeyFilter, number_of};
 pub(crate) use self::rows::select;
-use crate::column_cache::Chunk;
 use crate::column_cache::key::Key;
 use crate::column_cache::summary::ColumnSummary;
+use crate::column_cache::{Chunk, SearchIndex};
 
 /// A search for more values is likely to find one in the Bloom filter of every chunk.
 const BLOOM_SEARCHES_MAX: usize = 128;
@@ -41,6 +41,8 @@ pub(crate) enum Condition {
     Within(Ranges),
     IsNull(usize),
     IsNotNull(usize),
+    /// The value of the index has these terms.
+    Terms(Arc<SearchIndex>, Requirement),
 }
 
 /// The column has a value in one of the ranges.
@@ -93,7 +95,7 @@ impl Condition {
             Self::All(members) => members.iter().all(|member| member.allows_null(column)),
             Self::Any(members) => members.iter().any(|member| member.allows_null(column)),
             Self::Within(ranges) => ranges.column != column || ranges.includes_null,
-            Self::IsNull(_) => true,
+            Self::IsNull(_) | Self::Terms(..) => true,
             Self::IsNotNull(other) => *other != column,
         }
     }
@@ -103,6 +105,7 @@ impl Condition {
         match self {
             Self::All(members) => members.iter().all(|member| member.matches_with(chunk, uses_bloom_filters)),
             Self::Any(members) => members.iter().any(|member| member.matches_with(chunk, uses_bloom_filters)),
+            Self::Terms(..) => true,
             Self::IsNull(column) => columns[*column].nulls > 0,
             Self::IsNotNull(column) => columns[*column].nulls < chunk.rows(),
             Self::Within(ranges) if ranges.includes_null && columns[ranges.column].nulls > 0 => true,

@@ -80,7 +80,9 @@ struct Entry {
 
 impl HotColumns {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, state: Mutex::default() }
+        let state = State::default();
+        state.report();
+        Self { bytes_max, state: Mutex::new(state) }
     }
 
     pub fn add_file(&self, file: u64) {

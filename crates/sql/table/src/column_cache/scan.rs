@@ -34,14 +34,15 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
-use daybook_query::{ScanHint, ScanValue, ScanValues};
+use daybook_function::evaluate;
+use daybook_query::{ScanHint, ScanValue, ScanValues, SearchedValues};
 use futures::stream::{self, BoxStream, Fuse, StreamExt};
 
-use self::reader::PartReader;
+use self::reader::{PartReader, Search};
 use crate::column_cache::chunk::{BATCH_ROWS, Wanted};
-use crate::column_cache::condition::{Condition, Hint, evaluate};
+use crate::column_cache::condition::{Condition, Hint};
 use crate::column_cache::statistics::estimate;
-use crate::column_cache::{Batches, CacheError, Chunk};
+use crate::column_cache::{Batches, CacheError, Chunk, SearchIndex};
 
 /// A row from the source takes about this many times as long as one from a chunk.
 const SOURCE_ROW_COST: usize = 16;
@@ -107,6 +108,8 @@ pub struct ChunkScan<'a> {
     /// Conditions on `schema`, pushed down as `Inexact`. The scan uses the comparisons with constants among them to omit
     /// chunks and rows. It evaluates nothing that can fail.
     pub filters: &'a [Expr],
+    /// The search indexes that the chunks can have. They must fit `schema`.
+    pub indexes: &'a [Arc<SearchIndex>],
     pub parts: Vec<Arc<dyn Part>>,
     /// The most partitions of the plan. Each gets consecutive parts, so with 1 the rows keep their order.
     pub threads: usize,
@@ -136,7 +139,7 @@ impl ChunkScan<'_> {
     pub fn plan(self) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = self.projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
         let schema = Arc::new(self.schema.project(&columns)?);
-        let condition = Condition::of_filters(self.filters, &self.schema);
+        let condition = Condition::of_filters(self.filters, &self.schema, self.indexes);
 
         let statistics = if self.shows_counts {
             OnceLock::new()
@@ -148,7 +151,7 @@ impl ChunkScan<'_> {
         let set = self.parts.iter().find_map(|part| part.chunk()?.set());
         let is_needed = |part: &Arc<dyn Part>| part.chunk().is_none_or(|chunk| condition.may_match(chunk));
         let (mut parts, skipped): (Vec<_>, Vec<_>) = self.parts.into_iter().partition(is_needed);
-        if let Some(set) = set {
+        if let Some(set) = &set {
             set.note_scan();
             // Only tests set this option.
             if set.0.options.is_immediate {
@@ -177,6 +180,8 @@ impl ChunkScan<'_> {
             only_extremes: false,
             schema,
             condition: Arc::new(condition),
+            searches: self.filters.iter().filter_map(|filter| Search::of(filter, self.indexes)).collect(),
+            set,
             hints: Vec::new(),
             is_reversed: false,
             chunks_read,
@@ -383,6 +388,10 @@ impl ExecutionPlan for ChunkScanExec {
 
     fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
         self.partitions.iter().flatten().find(|part| part.chunk().is_some())?;
+        if let Some(SearchedValues(wanted)) = state.downcast_ref() {
+            wanted.get_or_init(|| self.reader.searches.iter().map(|search| search.value.clone()).collect());
+        }
+
         let changed = match state.downcast_ref() {
             Some(hint) => self.with_hint(hint)?,
             None => self.with_values(state.downcast_ref()?),

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use crate::column_cache::cache::CacheInner;
 use crate::column_cache::files::{Files, Size};
+use crate::column_cache::search::KnownDocuments;
 use crate::column_cache::summary::Membership;
 use crate::column_cache::{CacheError, CacheOptions, Chunk, ChunkWriter, NewChunk, WorkStatus};
 
@@ -63,6 +64,7 @@ pub(crate) struct SetInner {
     pub membership: Arc<Membership>,
     pub files: Arc<Files>,
     pub options: Arc<CacheOptions>,
+    pub known_documents: OnceLock<KnownDocuments>,
     cache: Weak<CacheInner>,
     state: Mutex<SetState>,
     /// Held while a caller does the work of its request.
@@ -75,6 +77,7 @@ struct SetState {
     /// `None` for a set from disk, until its owner asks for it.
     layout: Option<Layout>,
     scanned_at: Option<Instant>,
+    has_indexes: bool,
     /// When the last work has failed, and how long requests are ignored after that.
     failure: Option<(Instant, Duration)>,
     is_deleted: bool,
@@ -113,6 +116,11 @@ impl ChunkSet {
         self.note_scan_at(Instant::now());
     }
 
+    /// A set with search indexes always counts as just scanned, so no other set evicts its chunks.
+    pub fn set_has_indexes(&self, has_indexes: bool) {
+        self.0.state.lock().has_indexes = has_indexes;
+    }
+
     /// Has the background thread call `work` until it returns [`WorkStatus::Done`] or fails. One call should write about
     /// one chunk, because all sets take turns. A set has one work at a time: a request replaces the earlier one after
     /// the current call. Requests are ignored for some time after a failure, such as a full cache.
@@ -122,7 +130,9 @@ impl ChunkSet {
     pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static) {
         if self.0.options.is_immediate {
             let _working = self.0.immediate_work.lock();
-            while !self.is_deleted() && matches!(work(self), Ok(WorkStatus::More | WorkStatus::Urgent)) {}
+            while !self.is_deleted()
+                && matches!(work(self), Ok(WorkStatus::More | WorkStatus::Urgent | WorkStatus::Required))
+            {}
         } else if self.accepts_work()
             && let Some(cache) = self.0.cache.upgrade()
         {
@@ -171,6 +181,7 @@ impl ChunkSet {
             membership: Arc::new(membership),
             files: Arc::clone(&cache.files),
             options: Arc::clone(&cache.options),
+            known_documents: OnceLock::new(),
             cache: Arc::downgrade(cache),
             state: Mutex::default(),
             immediate_work: Mutex::default(),
@@ -227,7 +238,8 @@ impl ChunkSet {
     }
 
     pub(crate) fn scanned_at(&self) -> Option<Instant> {
-        self.0.state.lock().scanned_at
+        let state = self.0.state.lock();
+        if state.has_indexes { Some(Instant::now()) } else { state.scanned_at }
     }
 
     pub(crate) fn note_scan_at(&self, time: Instant) {

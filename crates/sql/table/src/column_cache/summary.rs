@@ -17,9 +17,10 @@ use daybook_types::codec::Codec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::column_cache::key::{Key, for_each_key};
+use crate::column_cache::search::IndexSummary;
 use crate::column_cache::{CacheError, SetIdentity};
 
-const FORMAT_VERSION: u8 = 2;
+const FORMAT_VERSION: u8 = 3;
 /// The length and the checksum of the encoded summary follow it.
 const TRAILER_BYTES: u64 = 16;
 const SUMMARY_BYTES_MAX: u64 = 64 << 20;
@@ -50,6 +51,7 @@ pub(crate) struct Summary {
     /// The checksums of the pages.
     pub page_list: Extent,
     pub columns: Vec<ColumnSummary>,
+    pub indexes: Vec<IndexSummary>,
 }
 
 /// A range of bytes in the file, with its checksum.
@@ -107,7 +109,8 @@ impl Summary {
     /// The estimated size in memory.
     pub fn memory_bytes(&self) -> u64 {
         let of_column = |column: &ColumnSummary| size_of::<ColumnSummary>() + 192 + size_of_val(&column.blocks[..]);
-        (512 + 2 * self.covers.len() + self.columns.iter().map(of_column).sum::<usize>()) as u64
+        let of_indexes: usize = self.indexes.iter().map(IndexSummary::memory_bytes).sum();
+        (512 + of_indexes + 2 * self.covers.len() + self.columns.iter().map(of_column).sum::<usize>()) as u64
     }
 }
 

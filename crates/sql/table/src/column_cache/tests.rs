@@ -88,6 +88,7 @@ async fn scan(chunks: &[Chunk], filters: &[Expr]) -> (Vec<i64>, usize) {
         Arc::new(Numbers(chunk.covers::<Range<i64>>().unwrap().clone(), chunk.clone())) as Arc<dyn Part>
     };
     let scan = ChunkScan {
+        indexes: &[],
         name: "numbers".to_owned(),
         schema: numbered(0..0).schema(),
         projection: Some(&[1, 0]),

@@ -36,6 +36,8 @@ pub enum WorkStatus {
     More,
     /// Like `More`, with only a short pause on a busy machine.
     Urgent,
+    /// Like `More`, without any pause.
+    Required,
     /// Call again after this time. With `CacheOptions::is_immediate`, which is for tests, it means `Done`.
     After(Duration),
     Done,
@@ -136,6 +138,10 @@ impl Worker {
             Ok(Ok(WorkStatus::More)) => Some(Duration::ZERO),
             Ok(Ok(WorkStatus::Urgent)) => {
                 pacing.shorten();
+                Some(Duration::ZERO)
+            }
+            Ok(Ok(WorkStatus::Required)) => {
+                *pacing = Pacing::begin();
                 Some(Duration::ZERO)
             }
             Ok(Ok(WorkStatus::After(pause))) => Some(pause),

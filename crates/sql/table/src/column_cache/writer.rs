@@ -26,7 +26,7 @@ use crate::column_cache::pages::list_pages;
 use crate::column_cache::set::Layout;
 use crate::column_cache::stored_types::{check_precision, is_stored_as, with_type};
 use crate::column_cache::summary::{ColumnSummary, Extent, Membership, Summary, decoded_bytes};
-use crate::column_cache::{CacheError, CacheOptions, bloom};
+use crate::column_cache::{CacheError, CacheOptions, SearchIndex, bloom};
 
 /// A chunk with this many bytes of Arrow arrays is full. A writer needs about twice as much memory.
 const CHUNK_BYTES: usize = 32 << 20;
@@ -45,6 +45,7 @@ pub struct ChunkWriter {
     rows_max: usize,
     page_rows: usize,
     compression: Compression,
+    indexes: Vec<Arc<SearchIndex>>,
     batches: Vec<RecordBatch>,
     rows: usize,
     bytes: usize,
@@ -67,10 +68,16 @@ impl ChunkWriter {
             rows_max: options.chunk_rows,
             page_rows: options.chunk_rows.div_ceil(PAGES),
             compression,
+            indexes: Vec::new(),
             batches: Vec::new(),
             rows: 0,
             bytes: 0,
         }
+    }
+
+    /// Gives the chunk a part of these indexes, which must fit its columns.
+    pub fn add_indexes(&mut self, indexes: impl IntoIterator<Item = Arc<SearchIndex>>) {
+        self.indexes.extend(indexes);
     }
 
     /// Appends rows. They keep their order.
@@ -148,6 +155,7 @@ impl ChunkWriter {
             footer: Extent::default(),
             page_list: Extent::default(),
             columns: Vec::new(),
+            indexes: Vec::new(),
         })
     }
 
@@ -174,6 +182,10 @@ impl ChunkWriter {
             column.bloom_start = file.len() as u64;
             column.bloom_blocks = (blocks.len() / bloom::BLOCK_BYTES) as u64;
             file.extend(blocks);
+        }
+
+        for index in &self.indexes {
+            summary.indexes.push(index.write(&self.batches, &mut file)?);
         }
 
         file.extend(summary.encode(&self.membership));

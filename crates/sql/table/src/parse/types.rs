@@ -16,7 +16,7 @@ use datafusion::sql::sqlparser::ast::{
     CharacterLength, DataType as SqlType, ExactNumberInfo, TimezoneInfo,
 };
 use daybook_text::{SqlError, Token, TokenCursor, sqlstate};
-use daybook_value::{CapturedType, Collation, Comparison, EnumName, EnumType, Locale};
+use daybook_value::{CapturedType, Collation, Comparison, EnumName, EnumType, Locale, VECTOR_DIMENSIONS_MAX};
 
 use crate::definition::{Column, PG_TYPE_KEY};
 
@@ -24,6 +24,7 @@ impl Column {
     /// Whether a cast to `sql` does nothing that an assignment to this column would not do.
     pub fn has_type(&self, sql: &SqlType) -> bool {
         modifier(sql).is_none()
+            && captured_type(sql).is_none()
             && column_type(sql).is_ok_and(|(data_type, pg_type)| data_type == self.data_type && pg_type == self.pg_type)
     }
 
@@ -40,7 +41,10 @@ const PADDED_CHARACTERS_MAX: u32 = 10_485_760;
 pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Result<Option<Comparison>, SqlError> {
     let at = cursor.position();
     if !cursor.accept(&["COMPARED", "AS"]) {
-        return Ok(matches!(sql, SqlType::Char(_) | SqlType::Character(_)).then_some(Comparison::Char));
+        return Ok(match sql {
+            SqlType::Char(_) | SqlType::Character(_) => Some(Comparison::Char),
+            _ => captured_type(sql).map(Comparison::Typed),
+        });
     }
     if sql.to_string().trim_end_matches("[]") != "TEXT" {
         return Err(SqlError::syntax("COMPARED AS needs the type TEXT or an array of it").at(at));
@@ -50,7 +54,7 @@ pub(super) fn read_comparison(cursor: &mut TokenCursor<'_>, sql: &SqlType) -> Re
         "char" => Comparison::Char,
         "citext" => Comparison::Citext,
         "money" => Comparison::Money,
-        "unordered" => Comparison::Unordered(cursor.string()?),
+        "unordered" => Comparison::unordered(&cursor.string()?),
         "opaque" => Comparison::Opaque(cursor.string()?),
         "enum" => Comparison::Enum(read_enum(cursor)?),
         "collation" => {
@@ -140,6 +144,19 @@ pub(super) fn read_unit(cursor: &mut TokenCursor<'_>, column: &mut Column) -> Re
     Ok(())
 }
 
+/// The types that are stored as text, and need no `COMPARED AS`.
+fn captured_type(sql: &SqlType) -> Option<CapturedType> {
+    match sql {
+        SqlType::TsVector => Some(CapturedType::Tsvector),
+        SqlType::TsQuery => Some(CapturedType::Tsquery),
+        _ => is_vector(sql).then_some(CapturedType::Vector),
+    }
+}
+
+fn is_vector(sql: &SqlType) -> bool {
+    matches!(sql, SqlType::Custom(name, _) if matches!(&*name.to_string().to_lowercase(), "vector" | "public.vector"))
+}
+
 pub(super) fn is_varchar(sql: &SqlType) -> bool {
     matches!(sql, SqlType::Varchar(_) | SqlType::CharacterVarying(_) | SqlType::CharVarying(_))
 }
@@ -157,6 +174,10 @@ pub(super) fn modifier(sql: &SqlType) -> Option<u32> {
         },
         SqlType::Time(decimal_places, _) | SqlType::Timestamp(decimal_places, _) => {
             u32::try_from((*decimal_places)?).ok()
+        }
+        SqlType::Custom(_, arguments) if is_vector(sql) => {
+            let [dimensions] = &arguments[..] else { return None };
+            dimensions.parse().ok().filter(|count| (1..=VECTOR_DIMENSIONS_MAX).contains(&(*count as usize)))
         }
         SqlType::Array(SquareBracket(element, _) | Qualified(element, _)) => modifier(element),
         _ => None,
@@ -186,6 +207,10 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::Char(_) | SqlType::Character(_) if matches!(modifier(sql), Some(1..=PADDED_CHARACTERS_MAX)) => {
             plain(DataType::Utf8)
         }
+        SqlType::Custom(_, arguments) if is_vector(sql) && !arguments.is_empty() && modifier(sql).is_none() => {
+            Err(SqlError::invalid_parameter(format!("a vector must have 1 to {VECTOR_DIMENSIONS_MAX} dimensions")))
+        }
+        _ if captured_type(sql).is_some() => plain(DataType::Utf8),
         SqlType::Boolean | SqlType::Bool => plain(DataType::Boolean),
         SqlType::Date => plain(DataType::Date32),
         SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
@@ -199,7 +224,7 @@ pub(super) fn column_type(sql: &SqlType) -> Result<(DataType, Option<&'static st
         SqlType::JSON => marked("json"),
         SqlType::Bytea => plain(DataType::Binary),
         SqlType::Array(SquareBracket(element, _) | Qualified(element, _)) => {
-            if matches!(**element, SqlType::Char(_) | SqlType::Character(_)) {
+            if matches!(**element, SqlType::Char(_) | SqlType::Character(_)) || captured_type(element).is_some() {
                 return Err(
                     SqlError::unsupported(format!("a column can't have the type {sql}")).with_hint("Use text[].")
                 );
@@ -241,6 +266,6 @@ fn decimal(info: &ExactNumberInfo) -> Result<DataType, SqlError> {
 fn unknown(sql: &SqlType) -> SqlError {
     SqlError::syntax(format!("a column can't have the type {sql}")).with_hint(
         "Types are SMALLINT, INT, BIGINT, REAL, DOUBLE PRECISION, NUMERIC, TEXT, VARCHAR, BOOLEAN, DATE, TIME, TIMESTAMP, \
-         TIMESTAMPTZ, INTERVAL, UUID, JSON, JSONB, BYTEA, arrays of these, and CHAR.",
+         TIMESTAMPTZ, INTERVAL, UUID, JSON, JSONB, BYTEA, arrays of these, CHAR, TSVECTOR, TSQUERY and VECTOR.",
     )
 }

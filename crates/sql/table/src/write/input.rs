@@ -24,8 +24,8 @@ use daybook_text::{SqlError, sqlstate};
 use daybook_types::{is_space, uuid_of_text};
 use daybook_value::calendar::{DATES, TIMESTAMPS};
 use daybook_value::{
-    COMPARISON_KEY, Comparison, Json, Numeric, PG_TYPE_KEY, TimeError, Zone, array_elements, date_of_text,
-    interval_of_text, time_of_text, timestamp_of_text,
+    COMPARISON_KEY, CapturedType, Comparison, Json, Numeric, PG_TYPE_KEY, TimeError, Vector, Zone, array_elements,
+    date_of_text, interval_of_text, time_of_text, timestamp_of_text,
 };
 
 use crate::write::assignment_casts::type_name;
@@ -93,6 +93,7 @@ impl<'a> Input<'a> {
 
     fn strings(self) -> Result<ArrayRef, RowError> {
         match Comparison::of_field(self.field) {
+            Some(Comparison::Typed(CapturedType::Vector)) => return self.vectors(),
             Some(Comparison::Typed(kind)) => {
                 return self.compared(kind.name(), &|text| kind.printed(text, self.zone).ok());
             }
@@ -118,6 +119,24 @@ impl<'a> Input<'a> {
             }),
             _ => self.collect::<StringArray, _>(|text| self.within_length(text)),
         }
+    }
+
+    /// An array of numbers can be assigned too.
+    fn vectors(self) -> Result<ArrayRef, RowError> {
+        let stored = |text: &str| {
+            let list = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).map(|list| format!("[{list}]"));
+            let vector = Vector::parse(list.as_deref().unwrap_or(text))?;
+            match self.modifier.filter(|declared| *declared as usize != vector.dimensions()) {
+                Some(declared) => {
+                    let message = format!("expected {declared} dimensions, not {}", vector.dimensions());
+                    Err(SqlError::new(sqlstate::DATA_EXCEPTION, message))
+                }
+                None => Ok(vector.to_string()),
+            }
+        };
+        let texts = self.texts.iter().enumerate();
+        let texts = texts.map(|(row, text)| text.map(stored).transpose().map_err(|error| RowError::new(row, error)));
+        Ok(Arc::new(texts.collect::<Result<StringArray, _>>()?))
     }
 
     /// Parses the values of a column with `COMPARED AS`. `stored` returns the text to store, or `None` for an invalid one.

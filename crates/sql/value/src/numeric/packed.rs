@@ -29,6 +29,18 @@ impl SmallNumeric {
         (view as u64 & HEAD_MASK == HEAD).then_some(Self { digits: view as i128 >> DIGITS_SHIFT, scale })
     }
 
+    /// The sum and the count of the first `views`, as far as they have one scale. `None` if the first is not small.
+    pub(super) fn sum_of_run(views: &[u128]) -> Option<(Self, usize)> {
+        let scale = Self::of_view(views[0])?.scale;
+        let head = |view: u128| view as u64 & ((1 << DIGITS_SHIFT) - 1);
+        let run = views.iter().take_while(|view| head(**view) == head(views[0]));
+        let add = |(sum, count): (i128, usize), view: &u128| {
+            (sum.wrapping_add(*view as i128 >> DIGITS_SHIFT), count.wrapping_add(1))
+        };
+        let (digits, count) = run.fold((0, 0), add);
+        Some((Self { digits, scale }, count))
+    }
+
     /// `None` if the number has too many digits.
     #[inline]
     pub fn view(self) -> Option<u128> {
@@ -50,7 +62,8 @@ pub fn pack_numerics(encoded: &LargeBinaryArray) -> ArrayRef {
         })
     });
     let views = Vec::from_iter(views);
-    Arc::new(BinaryViewArray::new(views.into(), vec![Buffer::from(others)], encoded.nulls().cloned()))
+    let buffers = Vec::from_iter((!others.is_empty()).then(|| Buffer::from(others)));
+    Arc::new(BinaryViewArray::new(views.into(), buffers, encoded.nulls().cloned()))
 }
 
 /// The reverse of [`pack_numerics`].

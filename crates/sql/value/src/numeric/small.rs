@@ -62,12 +62,12 @@ impl SmallNumeric {
         Some(Self { digits: self.digits.checked_abs()?, ..self })
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn plus(self, other: Self) -> Option<Self> {
         self.aligned(other, i128::checked_add)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn minus(self, other: Self) -> Option<Self> {
         self.aligned(other, i128::checked_sub)
     }
@@ -77,13 +77,13 @@ impl SmallNumeric {
         self.aligned(other, i128::checked_rem)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn times(self, other: Self) -> Option<Self> {
         Self::new(product(self.digits, other.digits)?, self.scale + other.scale)
     }
 
     /// The order of SQL, which ignores the scales.
-    #[inline]
+    #[inline(always)]
     pub fn compare(self, other: Self) -> Option<Ordering> {
         self.minus(other).map(|difference| difference.digits.cmp(&0))
     }
@@ -112,8 +112,11 @@ impl SmallNumeric {
         Self::new(self.shifted(decimal_places, rounding)?, decimal_places)
     }
 
-    #[inline]
+    #[inline(always)]
     fn aligned(self, other: Self, operation: impl Fn(i128, i128) -> Option<i128>) -> Option<Self> {
+        if self.scale == other.scale {
+            return Some(Self { digits: operation(self.digits, other.digits)?, ..self });
+        }
         let scale = self.scale.max(other.scale);
         let left = scaled(self.digits, scale - self.scale)?;
         let right = scaled(other.digits, scale - other.scale)?;

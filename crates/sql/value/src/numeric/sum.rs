@@ -69,17 +69,27 @@ impl NumericSum {
         // The total and the count for each scale. A batch has too few rows for a total to overflow.
         let mut totals = [(0_i128, 0_i64); 128];
         let mut others = Vec::new();
-        let mut add = |row: usize| match SmallNumeric::of_view(values.views()[row]) {
-            Some(SmallNumeric { digits, scale }) => {
-                let (total, count) = &mut totals[scale as usize];
-                *total = total.wrapping_add(digits);
-                *count += 1;
+        let mut add = |start: usize, end: usize| {
+            let mut rest = &values.views()[start..end];
+            while !rest.is_empty() {
+                let length = match SmallNumeric::sum_of_run(rest) {
+                    Some((SmallNumeric { digits, scale }, length)) => {
+                        let (total, count) = &mut totals[scale as usize];
+                        *total = total.wrapping_add(digits);
+                        *count += length as i64;
+                        length
+                    }
+                    None => {
+                        others.push(end - rest.len());
+                        1
+                    }
+                };
+                rest = &rest[length..];
             }
-            None => others.push(row),
         };
         match values.nulls() {
-            Some(nulls) => nulls.valid_indices().for_each(&mut add),
-            None => (0..values.len()).for_each(&mut add),
+            Some(nulls) => nulls.valid_slices().for_each(|(start, end)| add(start, end)),
+            None => add(0, values.len()),
         }
 
         for (scale, (total, count)) in (0..).zip(totals).filter(|(_, (_, count))| *count > 0) {

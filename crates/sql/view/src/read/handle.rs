@@ -18,9 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::scalar::ScalarValue;
 use daybook_sql_catalog::{IndexPart, SqlCatalog};
+use daybook_table::column_cache::SearchIndex;
 use daybook_types::{Lsn, Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -34,7 +35,7 @@ use crate::relation::links::Role;
 use crate::relation::{Stop, StoredRelation};
 use crate::state::State;
 use crate::state::failing_rows::{FailingRow, LISTED_MAX};
-use crate::state::index::{IndexKey, LOOKUP_BYTES_MAX};
+use crate::state::index::{IndexKey, LOOKUP_BYTES_MAX, PlannedIndex};
 use crate::state::sink_outbox::Outbox;
 use crate::types::error::SnapshotError;
 use crate::types::invalid_and_late_records::{RejectedRecord, RejectedSummary};
@@ -51,6 +52,14 @@ pub struct ViewHandle {
 /// A view without a definition. It is built from the log, maintained while this value lives, and removed on drop.
 pub struct TemporaryView {
     pub(crate) handle: ViewHandle,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct IndexStatus {
+    /// The share of the rows that it serves.
+    pub coverage: f64,
+    /// The size of a search index.
+    pub cache_bytes: Option<u64>,
 }
 
 impl ViewHandle {
@@ -215,10 +224,28 @@ impl ViewHandle {
         key.into_iter().chain(self.shared.links().indexes.iter().cloned()).collect()
     }
 
-    /// Whether an index with these parts is built.
-    pub fn has_index(&self, parts: &[IndexPart]) -> bool {
-        let Ok(key) = IndexKey::new(&self.shared.schema, parts) else { return false };
-        key.with_collated(&self.shared.schema).iter().all(|key| self.is_built(key))
+    /// The search indexes that a query with this schema can use.
+    pub fn search_indexes(&self, schema: &Schema) -> Vec<Arc<SearchIndex>> {
+        self.shared.links().search_indexes.iter().filter(|index| index.fits(schema)).cloned().collect()
+    }
+
+    /// How much of an index with these parts is built.
+    pub fn index_status(&self, parts: &[IndexPart]) -> IndexStatus {
+        let status = match PlannedIndex::new(&self.shared.schema, parts) {
+            Ok(PlannedIndex::Ordered(key)) => {
+                let is_built = key.with_collated(&self.shared.schema).iter().all(|key| self.is_built(key));
+                Some((f64::from(u8::from(is_built)), None))
+            }
+            Ok(PlannedIndex::Search(indexes)) => {
+                let chunks = self.shared.states.recent().map(|published| Arc::clone(&published.chunks));
+                chunks
+                    .and_then(|chunks| chunks.coverage(&self.shared, &indexes))
+                    .map(|(share, bytes)| (share, Some(bytes)))
+            }
+            Err(_) => None,
+        };
+        let (coverage, cache_bytes) = status.unwrap_or_default();
+        IndexStatus { coverage, cache_bytes }
     }
 
     /// Whether one of the indexes among [`Self::index_keys`] has all its entries.
@@ -226,9 +253,10 @@ impl ViewHandle {
         self.shared.states.recent().is_some_and(|published| published.indexes.has(key))
     }
 
-    /// The estimated size of the index with these parts. `None` until it is built. Blocks.
+    /// The estimated size of the ordered index with these parts. `None` until it is built. Blocks.
     pub fn index_bytes(&self, parts: &[IndexPart]) -> Option<u64> {
-        let keys = IndexKey::new(&self.shared.schema, parts).ok()?.with_collated(&self.shared.schema);
+        let PlannedIndex::Ordered(key) = PlannedIndex::new(&self.shared.schema, parts).ok()? else { return None };
+        let keys = key.with_collated(&self.shared.schema);
         let published = self.shared.states.read();
         let published = published.as_deref()?;
         let entry_bytes = keys.iter().map(|key| published.indexes.entry_bytes(key)).sum::<Option<u64>>()?;

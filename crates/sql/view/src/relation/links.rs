@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use daybook_handle::{DefinitionId, Definitions};
+use daybook_table::column_cache::SearchIndex;
 use daybook_types::Lsn;
 
 use crate::relation::StoredRelation;
@@ -36,6 +37,8 @@ pub(crate) struct Links {
     /// The names of the sinks that read it.
     pub sinks: Vec<String>,
     pub indexes: Vec<Arc<IndexKey>>,
+    /// In the order of their ids.
+    pub search_indexes: Vec<Arc<SearchIndex>>,
     pub columns: PresentColumns,
     pub role: Role,
     /// The entry that created the view's state.

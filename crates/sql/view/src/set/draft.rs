@@ -310,7 +310,7 @@ impl Draft {
 
         let replaces = old.state().map(str::to_owned).or(old.replaces);
         let mut indexes = old.indexes;
-        indexes.retain(|_, parts| crate::state::index::IndexKey::new(&checked.schema, parts).is_ok());
+        indexes.retain(|_, parts| crate::state::index::PlannedIndex::new(&checked.schema, parts).is_ok());
 
         self.redefined.insert(view.name.clone());
         self.store(view, Binding { replaces, indexes, ..new }.text(statement), checked.uses)

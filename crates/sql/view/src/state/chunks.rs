@@ -62,6 +62,9 @@ pub(crate) struct RelationChunks {
     pub ranges: Mutex<ChunkRanges>,
     /// Only the thread that holds this lock divides and combines ranges, or gives them chunks.
     pub working: Mutex<()>,
+    /// With search indexes: the chunks that the last checkpoint names, and those of the one that is being written. They are
+    /// kept, so that a crash does not lose the indexes.
+    pub stored_ids: Mutex<[Vec<u128>; 2]>,
     /// Whether the last checkpoint lacks a chunk.
     pub has_new_chunks: AtomicBool,
     /// Whether the cache can have chunks of this relation that no range uses.
@@ -87,6 +90,7 @@ impl RelationChunks {
             erased,
             ranges: Mutex::new(ranges),
             working: Mutex::default(),
+            stored_ids: Mutex::default(),
             has_new_chunks: false.into(),
             has_unused_chunks: true.into(),
             is_between_parts: false.into(),

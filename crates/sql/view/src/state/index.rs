@@ -13,6 +13,7 @@
 pub(crate) mod entry;
 mod key;
 mod list;
+mod planned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,9 +25,10 @@ use daybook_kv::{KvTable, Tables, TablesBatch};
 use daybook_sql_catalog::{CatalogItem, IndexDefinition};
 
 pub(crate) use self::entry::entry_without_dropped;
-pub use self::key::{IndexKey, KeyPart, comparable_form};
+pub use self::key::{IndexKey, KeyPart};
 use self::list::LIST;
 pub(crate) use self::list::migrate_indexes;
+pub use self::planned::PlannedIndex;
 use crate::state::result::{ResultRows, Rows};
 use crate::store::row_codec::{EncodedRows, RowCodec};
 use crate::types::run_error::{RunError, cannot_encode, state_failed};
@@ -45,7 +47,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 /// Why an index of `relation` cannot be used since a migration of its captured table. `None` if it can be used.
 pub fn index_error(relation: &CatalogItem, index: &IndexDefinition) -> Option<String> {
     let rows = relation.is_stored_table().then(|| relation.relation())?.ok()?;
-    IndexKey::of_index(rows.schema(), index).err().map(|error| error.message)
+    PlannedIndex::of_index(rows.schema(), index).err().map(|error| error.message)
 }
 
 /// The key of an entry, and its new value. `None` removes it.

@@ -102,6 +102,7 @@ impl Scans {
         let schema = relation.schema();
         let filters = Vec::from_iter(amount_min.map(|min| col("amount").gt_eq(lit(min))));
         let scan = ChunkScan {
+            indexes: &[],
             name: name.to_owned(),
             parts: parts.into_parts(&schema, explain),
             schema,

@@ -141,7 +141,7 @@ async fn an_index_equals_a_scan_at_every_lsn_and_after_a_crash() {
     change(&node, |draft| draft.create_index("buyers", "by_customer", &index).unwrap()).await;
     write(&node, 5..10).await;
     let built = async {
-        while !view.has_index(&index.parts) {
+        while view.index_status(&index.parts).coverage < 1.0 {
             tokio::task::yield_now().await;
         }
     };

@@ -7,14 +7,22 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
+use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, Result, ScalarValue, internal_datafusion_err};
+use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, lit};
-use daybook_function::{Form, KeyPath, NUMERIC_SUM, numeric_operation, numeric_order, packed_numeric_call};
+use daybook_function::{
+    Form, KeyPath, NUMERIC_SUM, constant, distance_of_points, metric_of, numeric_operation, numeric_order,
+    packed_numeric_call, searched_document,
+};
 
+use super::Wanted;
 use super::variant::{Offer, Variant};
-use super::{Wanted, unaliased};
+use crate::comparable_form;
+use crate::physical::scans;
+use crate::walk::origin::{origin, unaliased};
 use crate::walk::plan::on_expr;
 
 pub(super) struct Uses<'a> {
@@ -66,7 +74,7 @@ impl<'a> Uses<'a> {
 
     /// Like [`Self::form_of`], for a form that has the equality and the order of the values.
     pub fn form_of_key(&self, value: &Expr) -> Option<Form> {
-        self.form_of(value).filter(|form| *form != Form::Number)
+        self.form_of(value).filter(|form| form.is_key())
     }
 
     /// An expression for a variant of `value`, which that must offer. Pass it to [`Self::named`] or [`Self::noted`].
@@ -134,7 +142,7 @@ impl<'a> Uses<'a> {
             }
             other => {
                 let (column, path) = self.path_of(other)?;
-                self.column(column, Variant { path: Some(path), form: Some(Form::View) })
+                self.column(column, Variant::at_path(path, Some(Form::View)))
             }
         }
     }
@@ -192,11 +200,35 @@ impl<'a> Uses<'a> {
         }
     }
 
+    /// Replaces the document of a match or a rank by the lexemes that the index of its scan has found.
+    fn use_index(&mut self, call: &mut ScalarFunction) -> Option<()> {
+        let (document, query) = searched_document(call)?;
+        let mut scan = None;
+        let mut first = None;
+        let over_scan = call.args[document].clone().transform_up(on_expr(&mut |part| {
+            let Expr::Column(column) = part else { return Ok(Transformed::no(part)) };
+            let found = self.find(&column).map(|(side, at)| origin(self.inputs[side], at));
+            let found = found.filter(|(node, _)| std::ptr::eq(*scan.get_or_insert(*node), *node));
+            let (node, at) = found.ok_or_else(|| internal_datafusion_err!("the columns have several origins"))?;
+            first.get_or_insert(column);
+            Ok(Transformed::yes(Expr::Column(Column::new_unqualified(node.schema().field(at).name()))))
+        }));
+
+        let LogicalPlan::TableScan(scan) = scan? else { return None };
+        let offered = Some(scans::searched_values(scan)).filter(|offered| !offered.is_empty())?;
+        let wanted = comparable_form(over_scan.ok()?.data, scan.projected_schema.as_arrow());
+        let query = constant(&call.args[query])?;
+        let query = query.as_string_opt::<i32>()?.iter().next()??;
+        let number = offered.iter().position(|own| own.document == wanted && own.query == query)?;
+        call.args[document] = self.column(&first?, Variant::of_search(number))?;
+        Some(())
+    }
+
     /// Changes one node of an expression. Its operands follow.
     fn replaced(&mut self, mut value: Expr) -> Expr {
         use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
         if let Some((column, path)) = self.path_of(&value) {
-            return self.column(column, Variant { path: Some(path), form: None }).unwrap_or(value);
+            return self.column(column, Variant::at_path(path, None)).unwrap_or(value);
         }
 
         match &mut value {
@@ -213,6 +245,12 @@ impl<'a> Uses<'a> {
             Expr::ScalarFunction(call) if numeric_operation(call).is_some() => {
                 call.args.iter_mut().for_each(|operand| self.use_number(operand));
             }
+            Expr::ScalarFunction(call) if metric_of(call).is_some() => {
+                if call.args.iter().any(|operand| self.form_of(operand) == Some(Form::Point)) {
+                    call.args.iter_mut().for_each(|operand| self.use_form(operand, |form| form == Form::Point));
+                    return distance_of_points(call.clone());
+                }
+            }
             Expr::ScalarFunction(call) if call.name() == "number_cast" => {
                 if let [operand, Expr::Literal(to, _)] = &mut call.args[..]
                     && matches!(
@@ -223,11 +261,12 @@ impl<'a> Uses<'a> {
                     self.use_number(operand);
                 }
             }
+            Expr::ScalarFunction(call) => _ = self.use_index(call),
             Expr::AggregateFunction(call) => match &mut call.params.args[..] {
                 [operand] if call.func == *NUMERIC_SUM => self.use_number(operand),
                 [operand] if call.func.name() == "count" => {
                     let is_distinct = call.params.distinct;
-                    self.use_form(operand, |form| !is_distinct || form != Form::Number);
+                    self.use_form(operand, |form| !is_distinct || form.is_key());
                 }
                 _ => {}
             },
@@ -235,7 +274,7 @@ impl<'a> Uses<'a> {
                 // Its sort must not have both forms of a column.
                 let order = &call.params.order_by;
                 for key in call.params.partition_by.iter_mut().filter(|key| order.iter().all(|own| own.expr != **key)) {
-                    self.use_form(key, |form| form != Form::Number);
+                    self.use_form(key, Form::is_key);
                 }
             }
             _ => {}

@@ -1,16 +1,16 @@
 //! The *variants* of a column that a scan can return, their names in a plan, and which of them a node offers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use datafusion::arrow::array::{Array, ArrayRef};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Column, DFSchema, JoinType, Result, internal_err};
+use datafusion::common::{Column, DFSchema, Result, internal_err};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use daybook_function::{Form, KeyPath, jsonb_field};
 
-use super::unaliased;
 use super::uses::Uses;
 use crate::physical::scans;
+use crate::walk::origin::{passed_column, unaliased};
 
 /// Separates the name of a column from that of its variant.
 pub(super) const MARK: char = '·';
@@ -21,6 +21,8 @@ pub struct Variant {
     /// Applied first.
     pub path: Option<KeyPath>,
     pub form: Option<Form>,
+    /// If set, the value is this one of the [`SearchedValues`], and the column is only one of those that it uses.
+    pub searched: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,18 @@ pub struct ScanValues {
     /// Whether the query needs only the number of rows, and the minimum and maximum of each column. The scan may then
     /// return any rows that have the same.
     pub only_extremes: bool,
+}
+
+/// A scan fills this in `ExecutionPlan::with_new_state`.
+#[derive(Default)]
+pub struct SearchedValues(pub OnceLock<Vec<SearchedValue>>);
+
+/// A `tsvector` that a scan can return from an index. It can lack the lexemes that `query` does not have.
+#[derive(Clone, Debug)]
+pub struct SearchedValue {
+    /// Over the columns of the scan, after [`crate::comparable_form`].
+    pub document: Expr,
+    pub query: String,
 }
 
 /// The variants that a node can return of one of its columns.
@@ -56,13 +70,22 @@ impl Variant {
     pub const PLAIN: Self = Self::in_form(None);
 
     pub const fn in_form(form: Option<Form>) -> Self {
-        Self { path: None, form }
+        Self { path: None, form, searched: None }
+    }
+
+    pub fn of_search(number: usize) -> Self {
+        Self { searched: Some(number), ..Self::PLAIN }
+    }
+
+    pub(super) fn at_path(path: KeyPath, form: Option<Form>) -> Self {
+        Self { path: Some(path), ..Self::in_form(form) }
     }
 
     /// The field of this variant of the column `plain`.
     pub fn field(&self, plain: &FieldRef) -> FieldRef {
         let name = self.name(plain.name());
         match (&self.path, self.form) {
+            _ if self.searched.is_some() => Arc::new(Field::new(name, DataType::Utf8, true)),
             (None, None) => Arc::clone(plain),
             (_, Some(form)) => Arc::new(Field::new(name, form.data_type(), self.path.is_some() || plain.is_nullable())),
             (Some(path), None) if path.is_text => Arc::new(Field::new(name, plain.data_type().clone(), true)),
@@ -95,7 +118,8 @@ impl Variant {
     fn name(&self, column: &str) -> String {
         let path = self.path.as_ref().map(|path| format!("{MARK}{path}")).unwrap_or_default();
         let form = self.form.map(|form| format!("{MARK}{form}")).unwrap_or_default();
-        format!("{column}{path}{form}")
+        let searched = self.searched.map(|number| format!("{MARK}search{number}")).unwrap_or_default();
+        format!("{column}{path}{form}{searched}")
     }
 }
 
@@ -121,24 +145,5 @@ impl Offer {
             }
             _ => passed_column(plan, at).map(|(side, at)| Self::of(plan.inputs()[side], at)).unwrap_or_default(),
         }
-    }
-}
-
-/// The input and the position there of the column `at`, if `plan` passes on all columns of that input by their names.
-pub(super) fn passed_column(plan: &LogicalPlan, at: usize) -> Option<(usize, usize)> {
-    match plan {
-        LogicalPlan::Filter(_) | LogicalPlan::Limit(_) | LogicalPlan::Sort(_) => Some((0, at)),
-        LogicalPlan::SubqueryAlias(_) => Some((0, at)),
-        LogicalPlan::Window(window) => (at < window.input.schema().fields().len()).then_some((0, at)),
-        LogicalPlan::Join(join) => {
-            let (relation, field) = join.schema.qualified_field(at);
-            let position = |input: &LogicalPlan| {
-                input.schema().iter().position(|(own, other)| own == relation && other.name() == field.name())
-            };
-            let sides = [&join.left, &join.right].into_iter().enumerate();
-            let is_right = matches!(join.join_type, JoinType::RightSemi | JoinType::RightAnti | JoinType::RightMark);
-            sides.skip(usize::from(is_right)).find_map(|(side, input)| Some((side, position(input)?)))
-        }
-        _ => None,
     }
 }

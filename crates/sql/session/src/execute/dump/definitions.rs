@@ -340,8 +340,9 @@ pub(crate) fn index_statement(
     let name = sql_name(all, relation);
     let index = quote_identifier(all.split_name(stored_name).1);
     let parts = Vec::from_iter(definition.parts.iter().map(IndexPart::sql)).join(", ");
+    let method = definition.search_method().map(|method| format!(" USING {method}")).unwrap_or_default();
     match definition.kind {
-        IndexKind::Plain => format!("CREATE INDEX {index} ON {name} ({parts}){}", definition.options_clause()),
+        IndexKind::Plain => format!("CREATE INDEX {index} ON {name}{method} ({parts}){}", definition.options_clause()),
         IndexKind::Unique => format!("CREATE UNIQUE INDEX {index} ON {name} ({parts})"),
         IndexKind::Constraint => format!("ALTER TABLE {name} ADD CONSTRAINT {index} UNIQUE ({parts})"),
     }

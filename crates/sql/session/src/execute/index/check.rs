@@ -8,6 +8,7 @@ use daybook_command::DefinitionKind;
 use daybook_query::SqlError;
 use daybook_sql_catalog::{CatalogItem, IndexDefinition, IndexKind, SqlCatalog};
 use daybook_text::{is_temporary, sqlstate, stored_name};
+use daybook_types::RulesVersion;
 use daybook_view::changelog_of;
 
 use crate::context::engine_context::EngineContext;
@@ -65,6 +66,10 @@ fn check_indexable(
     if index.parts.len() > PARTS_MAX {
         let message = format!("an index can have at most {PARTS_MAX} columns");
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    if index.search_method().is_some() && shared.shard.rules() < RulesVersion::SAFE_DEFAULTS {
+        return Err(SqlError::unsupported("members of release 0.3 cannot read a search index")
+            .with_hint("run daybook cluster upgrade"));
     }
     if !index.is_unique() && (kind == DefinitionKind::MaterializedView || relation.is_stored_table()) {
         return Ok(());

@@ -17,7 +17,7 @@ use daybook_table::write::{assign, assigned_text};
 use daybook_table::{Column, TableDefinition, TypeChange};
 use daybook_text::ErrorCause;
 use daybook_value::Zone;
-use daybook_view::IndexKey;
+use daybook_view::PlannedIndex;
 use futures::TryStreamExt;
 
 use super::column_default::default_value;
@@ -46,7 +46,7 @@ pub(super) async fn set_type(
     let mut indexes = item.indexes();
     indexes.retain(|_, index| index.parts.iter().any(|part| part.columns().contains(&column.name)));
     for index in indexes.values() {
-        IndexKey::of_index(&new.schema(), index)?;
+        PlannedIndex::of_index(&new.schema(), index)?;
     }
 
     let hasher = RandomState::new();

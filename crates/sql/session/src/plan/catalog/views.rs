@@ -237,6 +237,7 @@ fn share(done: u64, of: u64) -> f64 {
 pub(super) fn indexes(names: &SessionNames) -> SystemTable {
     let mut fields = vec![text("name"), text("view"), text("columns"), boolean("ready"), text("comment")];
     fields.extend([boolean("is_unique"), bigint("bytes"), text("error")]);
+    fields.push(Field::new("coverage", DataType::Float64, true));
 
     let of_sizes = names.unchecked();
     let names = names.unchecked();
@@ -245,14 +246,15 @@ pub(super) fn indexes(names: &SessionNames) -> SystemTable {
         for view in names.shared.definitions().all().filter(|view| names.privileges.sees(view)) {
             for (name, index) in view.indexes() {
                 let error = daybook_view::index_error(view, &index);
-                let is_ready = error.is_none()
-                    && stored_rows(&names.shared, view).is_some_and(|stored| stored.has_index(&index.parts));
+                let stored = stored_rows(&names.shared, view).filter(|_| error.is_none());
+                let coverage = stored.map_or(0.0, |stored| stored.index_status(&index.parts).coverage);
+                let is_ready = coverage == 1.0;
                 let comment =
                     daybook_sql_catalog::Commented::Index(names.definitions.split_name(&name).1).comment_in(view);
                 let comment = ScalarValue::Utf8(comment.map(str::to_owned));
 
                 let mut row = vec![texts(name), texts(&view.name), texts(index.list()), is_ready.into(), comment];
-                row.extend([index.is_unique().into(), count(None), ScalarValue::Utf8(error)]);
+                row.extend([index.is_unique().into(), count(None), ScalarValue::Utf8(error), coverage.into()]);
                 rows.push(row);
             }
         }
@@ -276,7 +278,8 @@ fn index_bytes(names: &SessionNames, row: &Row) -> Option<u64> {
     }
 
     let index = relation.indexes().remove(row[0].try_as_str()??).filter(|index| index.dropped_column.is_none())?;
-    stored_rows(&names.shared, relation)?.index_bytes(&index.parts)
+    let stored = stored_rows(&names.shared, relation)?;
+    stored.index_bytes(&index.parts).or_else(|| stored.index_status(&index.parts).cache_bytes)
 }
 
 fn stored_rows(shared: &EngineContext, relation: &CatalogItem) -> Option<ViewHandle> {

@@ -86,7 +86,8 @@ impl Compiler<'_> {
     fn first_rows(&mut self, plan: &LogicalPlan, keys: &[SortExpr], count: RowCount) -> Outcome<Node> {
         let prefix = self.slots.prefixes;
         self.slots.prefixes += 1;
-        let wanted = Wanted { order: Some(Order { keys: keys.to_vec(), prefix }), ..Wanted::default() };
+        let unnamed = keys.iter().map(|key| key.with_expr(key.expr.clone().unalias_nested().data));
+        let wanted = Wanted { order: Some(Order { keys: unnamed.collect(), prefix }), ..Wanted::default() };
         self.sorted(plan, keys, wanted, Some((count, prefix)))
     }
 

@@ -14,23 +14,25 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
-use datafusion::arrow::compute::{concat_batches, filter_record_batch};
+use datafusion::arrow::compute::{SortOptions, concat_batches, filter_record_batch};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, LogicalPlan, TableScan};
 use daybook_table::Relation;
 use daybook_table::write::WritableTable;
-use daybook_view::{KeyRange, RangeRows, SnapshotError, TableHandle, ViewHandle};
+use daybook_view::{KeyRange, LOOKUP_ROWS_MAX, RangeRows, SnapshotError, TableHandle, ViewHandle};
 use futures::FutureExt;
 
 use super::compile::{Compiler, Order, ROWS_OF_LIST, ROWS_OF_PAGE, ROWS_OF_RANGE, ROWS_OF_RELATION_MIN, Wanted};
 use super::expression::{Expression, batch, evaluate_all};
 use super::given_rows::{scanned_columns, with_columns};
+use super::nearest::NearestRows;
+use super::row_order::RowOrder;
 use super::{Node, Operator, Outcome, Reading, Refusal, Run};
 use crate::scan::computed::{Computed, parameter_index};
-use crate::scan::index_scan::{RangeScan, read_narrowest, stored_rows};
-use crate::scan::relations::TopicScan;
+use crate::scan::index_scan::{RangeScan, range_rows_max, read_narrowest, stored_rows};
+use crate::scan::relations::{TopicScan, ViewScan};
 use crate::scan::table_lookup::{TableLookup, names_keys};
 use crate::scan::table_scan::report_omitted;
 
@@ -50,6 +52,10 @@ struct Read {
     /// rows when they are several.
     choices: Vec<Vec<RangeScan>>,
     ordered: Option<OrderedRange>,
+    /// With the sort key in whose order it reads.
+    nearest: Option<(NearestRows, Vec<Expression>)>,
+    /// The most rows of the ranges, or of the whole relation.
+    rows_max: usize,
     /// Whether the filter above relies on `key`, so that no other rows may be returned.
     is_exact: bool,
     columns: Vec<usize>,
@@ -115,9 +121,16 @@ impl Compiler<'_> {
         let (choices, ordered) =
             if is_exact { Default::default() } else { self.choices(view, &filters, order.as_ref()) };
 
+        let nearest = order.as_ref().and_then(|order| {
+            let nearest = NearestRows::new(view, order, &filters, sees_all_rows(scan), self.state)?;
+            Some((nearest, self.expressions([&order.keys[0].expr], &scan.projected_schema).ok()?))
+        });
+        let rows_max = range_rows_max(view, &filters);
+
         let costs = choices.iter().map(|ranges| ranges.iter().map(|range| cost_of(range, false)).sum());
         let cost = match costs.chain(ordered.iter().map(|range| cost_of(range, true))).min() {
             _ if key.is_some() => 1,
+            _ if nearest.is_some() => ROWS_OF_PAGE,
             None if !view.has_few_rows() => return Err(Refusal::LargeRelation),
             // Only a physical plan looks up a key of the type `numeric`.
             None if input.table.as_ref().is_some_and(|table| table.has_named_keys(&scan.filters)) => {
@@ -126,7 +139,8 @@ impl Compiler<'_> {
             None => view.row_count().max(ROWS_OF_RELATION_MIN),
             Some(cost) => cost,
         };
-        self.uses_keys |= key.is_some() || choices.iter().flatten().chain(&ordered).any(RangeScan::is_selective);
+        self.uses_keys |=
+            key.is_some() || nearest.is_some() || choices.iter().flatten().chain(&ordered).any(RangeScan::is_selective);
 
         let ordered = ordered.zip(order).map(|(range, Order { keys, prefix })| {
             let keys = keys[..range.ordered_parts()].iter().map(|key| &key.expr);
@@ -142,6 +156,8 @@ impl Compiler<'_> {
             input,
             choices,
             ordered,
+            nearest,
+            rows_max,
             is_exact,
             columns: scanned_columns(scan),
             schema: Arc::clone(scan.projected_schema.inner()),
@@ -235,11 +251,30 @@ impl Read {
             return Err(Refusal::Expression);
         }
 
+        if let Some(rows) = self.nearest_rows(run)? {
+            return Ok(rows);
+        }
+
         let (parts, last) = self.rows_without_key(&self.columns, run)?;
         let rows =
             self.joined(parts.iter().map(|rows| batch(&self.schema, rows.columns().to_vec(), rows.num_rows())))?;
         self.note_prefix(last.map(|last| rows.slice(last, 1)), run)?;
         Ok(rows)
+    }
+
+    fn nearest_rows(&self, run: &mut Run<'_>) -> Outcome<Option<RecordBatch>> {
+        let Some((nearest, key)) = &self.nearest else { return Ok(None) };
+        let found = nearest.read(&self.input.view, &self.columns, run).map_err(|error| self.input.refusal(error))?;
+        let Some((rows, has_more)) = found else { return Ok(None) };
+
+        let rows = batch(&self.schema, rows.columns().to_vec(), rows.num_rows())?;
+        if has_more {
+            let distances = evaluate_all(key, &rows, run)?;
+            let order = RowOrder::of(&distances, &distances, &[SortOptions::new(false, false)])?;
+            let last = order.sorted(rows.num_rows()).pop();
+            run.prefixes[nearest.prefix].last = last.map(|last| vec![distances[0].slice(last as usize, 1)]);
+        }
+        Ok(Some(rows))
     }
 
     /// The stored rows whose keys the transaction has not written, and all rows that it has written.
@@ -274,6 +309,9 @@ impl Read {
             return Ok((vec![rows], last));
         }
 
+        if self.rows_max < LOOKUP_ROWS_MAX && view.row_count() > self.rows_max as u64 {
+            return Err(Refusal::TooManyRows);
+        }
         let found = view.all_if_few(run.reading.lsn, columns).map_err(unreadable)?;
         run.reading.at.note_read(|| format!("Full scan on {}", view.name()));
         Ok((found.ok_or(Refusal::TooManyRows)?, None))
@@ -291,11 +329,12 @@ impl Read {
     fn rows_of_ranges(&self, columns: &[usize], run: &Run<'_>) -> Result<Option<RangeRows>, SnapshotError> {
         let Reading { at, lsn, .. } = run.reading;
         let view = &self.input.view;
-        let read = |choices| read_narrowest((view, at), lsn, choices, Some(columns), run.rows_left);
+        let rows_left = run.rows_left.min(self.rows_max);
+        let read = |choices| read_narrowest((view, at), lsn, choices, Some(columns), rows_left);
 
         let mut choices = Vec::from_iter(self.choices.iter().filter_map(|ranges| Self::with_values(ranges, run)));
         let ordered = self.ordered.as_ref().and_then(|OrderedRange { range, prefix, .. }| {
-            let count = Some(run.prefixes[*prefix].count).filter(|count| *count <= run.rows_left);
+            let count = Some(run.prefixes[*prefix].count).filter(|count| *count <= rows_left);
             range.with_values(&run.values, count, run.rows_left)
         });
 
@@ -393,6 +432,14 @@ impl ReadTable {
     fn has_named_keys(&self, filters: &[Expr]) -> bool {
         matches!(&*self.relation, Relation::Table { definition, .. } if names_keys(definition, filters))
     }
+}
+
+/// Whether no policy and no view hides rows of the relation from the user.
+fn sees_all_rows(scan: &TableScan) -> bool {
+    source_as_provider(&scan.source).is_ok_and(|provider| {
+        provider.downcast_ref::<TopicScan>().is_some_and(|table| table.reports_size)
+            || provider.downcast_ref::<ViewScan>().is_some_and(|view| view.reports_size)
+    })
 }
 
 /// The guess is a few rows if all parts of an index are given, a page for some parts or a limit, and more otherwise.

@@ -16,7 +16,7 @@ pub(crate) enum Refusal {
     Volatile,
     #[error("no key or index finds the rows of a large table or view")]
     LargeRelation,
-    #[error("the query reads an input that has no stored rows")]
+    #[error("the query reads an input without keys, such as a topic or a table without a primary key")]
     NoStoredRows,
     #[error("the keys and the indexes that are ready leave too many rows")]
     TooManyRows,

@@ -145,17 +145,27 @@ impl Chunk {
         let bytes = match key.variant == Variant::PLAIN {
             true if self.has_codes(value.column) => self.rows() * CODE_BYTES,
             true => self.summary().columns[value.column].decoded_bytes,
+            false if key.variant.form == Some(Form::Point) => self.summary().columns[value.column].decoded_bytes / 3,
             false => self.rows() * VARIANT_BYTES,
         };
+        self.hot_or_loaded(&key, bytes, rows.block_share(self.summary().block_rows), || self.load(value.column, &key))
+    }
 
+    /// See [`ColumnUse`] for `bytes` and `read_share`.
+    pub(crate) fn hot_or_loaded(
+        &self,
+        key: &HotKey,
+        bytes: usize,
+        read_share: f32,
+        load: impl FnOnce() -> Result<HotColumn, CacheError>,
+    ) -> Result<Option<Arc<HotColumn>>, CacheError> {
         let hot = &self.0.files.hot;
-        let read = ColumnUse { read_share: rows.block_share(self.summary().block_rows), bytes };
-        match hot.find(self.id(), &key, read, Instant::now()) {
+        match hot.find(self.id(), key, ColumnUse { read_share, bytes }, Instant::now()) {
             Lookup::Hot(column) => Ok(Some(column)),
             Lookup::Cold => Ok(None),
             Lookup::Wanted => {
-                let column = daybook_account::for_process(|| self.load(value.column, &key).map(Arc::new))?;
-                hot.keep(self.id(), &key, &column, Instant::now());
+                let column = daybook_account::for_process(|| load().map(Arc::new))?;
+                hot.keep(self.id(), key, &column, Instant::now());
                 Ok(Some(column))
             }
         }
@@ -166,9 +176,9 @@ impl Chunk {
     }
 
     fn hot_key(&self, ScanValue { column, variant }: &ScanValue) -> Option<HotKey> {
-        let ColumnSource::Stored(in_file) = self.source_of(*column) else { return None };
+        let in_file = self.position_in_file(*column)?;
         let form = variant.form.filter(|form| *form != Form::View);
-        Some(HotKey { in_file, variant: Variant { path: variant.path.clone(), form } })
+        Some(HotKey { in_file, variant: Variant { form, ..variant.clone() } })
     }
 
     /// A plain column keeps the type that it has in the file, because a migration can widen that of its relation.

@@ -23,16 +23,14 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, new_empty_array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_empty_array};
 use datafusion::arrow::datatypes::{DataType, Schema, TimeUnit};
-use datafusion::common::DFSchema;
-use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{BinaryExpr, Case, Expr, Operator};
-use datafusion::physical_expr::create_physical_expr;
+use daybook_function::{SearchTest, constant};
 use daybook_value::NUMERIC;
 
 use super::{Condition, KeyRange, Ranges};
+use crate::column_cache::SearchIndex;
 use crate::column_cache::key::{Key, after_prefix, for_each_key};
 
 const DAY_MICROS: i128 = 86_400_000_000;
@@ -57,12 +55,12 @@ enum Conversion {
 }
 
 impl Condition {
-    pub fn of_filters(filters: &[Expr], schema: &Schema) -> Self {
-        all(filters.iter().map(|filter| of_filter(filter, schema)))
+    pub fn of_filters(filters: &[Expr], schema: &Schema, indexes: &[Arc<SearchIndex>]) -> Self {
+        all(filters.iter().map(|filter| of_filter(filter, schema, indexes)))
     }
 }
 
-fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
+fn of_filter(filter: &Expr, schema: &Schema, indexes: &[Arc<SearchIndex>]) -> Condition {
     let compared = |value: &Expr, op: Operator, other: &Expr| comparison(value, op, &constant(other)?, schema);
     let is_equal = |value: &Expr, flag: i128| {
         let column =
@@ -72,8 +70,8 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
 
     let found = match filter {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
-            Operator::And => Some(all([left, right].into_iter().map(|term| of_filter(term, schema)))),
-            Operator::Or => Some(any([left, right].into_iter().map(|term| of_filter(term, schema)))),
+            Operator::And => Some(all([left, right].into_iter().map(|term| of_filter(term, schema, indexes)))),
+            Operator::Or => Some(any([left, right].into_iter().map(|term| of_filter(term, schema, indexes)))),
             _ => compared(left, *op, right).or_else(|| compared(right, op.swap()?, left)),
         },
         Expr::Between(range) if !range.negated => {
@@ -89,7 +87,7 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
             ("daybook_like", [value, pattern]) => prefix(value, pattern, schema),
             // This call returns its argument. The planner uses it to hide a list with a parameter or NULL from the
             // optimizer.
-            ("daybook_optional", [hidden]) => Some(of_filter(hidden, schema)),
+            ("daybook_optional", [hidden]) => Some(of_filter(hidden, schema, indexes)),
             _ => None,
         },
         Expr::Like(like)
@@ -103,7 +101,16 @@ fn of_filter(filter: &Expr, schema: &Schema) -> Condition {
         Expr::Not(value) => is_equal(value, 0),
         _ => None,
     };
-    found.unwrap_or(TRUE)
+    match of_index(filter, indexes) {
+        Some(terms) => all([terms].into_iter().chain(found)),
+        None => found.unwrap_or(TRUE),
+    }
+}
+
+fn of_index(filter: &Expr, indexes: &[Arc<SearchIndex>]) -> Option<Condition> {
+    let test = SearchTest::of(filter).filter(|_| !indexes.is_empty())?;
+    let index = indexes.iter().find(|index| index.serves(&test))?;
+    Some(Condition::Terms(Arc::clone(index), test.requirement()?))
 }
 
 /// The conjunction of `members`. It merges `x >= 5` and `x <= 9` into one range, because the scan estimates from the
@@ -185,25 +192,6 @@ fn prefix(value: &Expr, pattern: &Expr, schema: &Schema) -> Option<Condition> {
     let prefix = pattern.as_string_opt::<i32>()?.iter().next()??.split(['%', '_', '\\']).next()?.as_bytes();
     let range = (Key::Bytes(prefix.to_vec().into()), after_prefix(prefix));
     Some(Condition::Within(Ranges::new(operand.column, vec![range])))
-}
-
-/// The value of an expression that is the same for all rows.
-fn constant(expr: &Expr) -> Option<ArrayRef> {
-    match expr {
-        Expr::Literal(value, _) => value.to_array().ok(),
-        _ if expr.any_column_refs() || expr.is_volatile() => None,
-        _ => {
-            let options = RecordBatchOptions::new().with_row_count(Some(1));
-            evaluate(expr, &RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options).ok()?)
-        }
-    }
-}
-
-/// Computes `expr` for each of `rows`. Returns `None` if that fails.
-pub(crate) fn evaluate(expr: &Expr, rows: &RecordBatch) -> Option<ArrayRef> {
-    let schema = DFSchema::try_from(rows.schema()).ok()?;
-    let expr = create_physical_expr(expr, &schema, &ExecutionProps::new(), &PhysicalPlanningContext::default()).ok()?;
-    expr.evaluate(rows).ok()?.into_array(rows.num_rows()).ok()
 }
 
 fn column_of(expr: &Expr, schema: &Schema) -> Option<usize> {

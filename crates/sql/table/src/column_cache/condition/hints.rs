@@ -55,7 +55,7 @@ impl Hint {
         let has_keys = for_each_key(new_empty_array(data_type).as_ref(), |_| {});
         let ScanValue { column, ref variant } = values[hint.column];
         let is_exact = !data_type.is_floating() && *data_type != DataType::LargeBinary;
-        (has_keys && is_exact && variant.path.is_none()).then(|| Self {
+        (has_keys && is_exact && variant.path.is_none() && variant.searched.is_none()).then(|| Self {
             column,
             form: variant.form.filter(|form| *form == Form::Uuid),
             needed: hint.needed.clone(),

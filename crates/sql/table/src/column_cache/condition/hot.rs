@@ -35,6 +35,9 @@ impl Condition {
                     Ok(is_tested && all)
                 })
             }
+            Self::Terms(index, requirement) => {
+                Ok(chunk.rows_meeting(index, requirement)?.inspect(|found| rows.intersect(found)).is_some())
+            }
             Self::IsNull(_) | Self::IsNotNull(_) => Ok(false),
         }
     }

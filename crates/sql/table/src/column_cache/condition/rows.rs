@@ -42,7 +42,12 @@ pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<
     required.iter().filter_map(|condition| condition.ranges()?.in_blocks(chunk)).for_each(|rows| mask.keep(&rows));
 
     // A range is tested with vector instructions, so it costs less than the keys of a join, or alternatives.
-    required.sort_by_key(|condition| condition.ranges().map_or(2, |ranges| usize::from(ranges.join.is_some())));
+    // An index comes first, because it needs no column and usually leaves few rows.
+    required.sort_by_key(|condition| match condition {
+        Condition::Terms(..) => 0,
+        Condition::Within(ranges) => 1 + usize::from(ranges.join.is_some()),
+        _ => 3,
+    });
     let mut cold = Vec::new();
     for condition in required {
         if mask.count() > 0 && !condition.test_hot(chunk, &mut mask)? {
@@ -51,6 +56,9 @@ pub(crate) fn select(conditions: &[&Condition], chunk: &Chunk) -> Result<Option<
     }
 
     let mut rows = mask.bits();
+    if mask.count() == 0 {
+        return Ok(rows);
+    }
     let mut untested = Vec::new();
     for ranges in cold {
         match ranges.test_dictionary(chunk, rows.as_ref())? {

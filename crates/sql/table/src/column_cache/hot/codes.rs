@@ -143,6 +143,25 @@ impl RowMask {
         Self { words, rows }
     }
 
+    pub fn none(rows: usize) -> Self {
+        Self { words: vec![0; rows.div_ceil(WORD_ROWS)], rows }
+    }
+
+    #[inline]
+    pub fn insert(&mut self, row: usize) {
+        self.words[row / WORD_ROWS] |= 1 << (row % WORD_ROWS);
+    }
+
+    #[inline]
+    pub fn contains(&self, row: usize) -> bool {
+        self.words[row / WORD_ROWS] >> (row % WORD_ROWS) & 1 == 1
+    }
+
+    /// Keeps only the rows of `other`.
+    pub fn intersect(&mut self, other: &Self) {
+        self.words.iter_mut().zip(&other.words).for_each(|(word, other)| *word &= other);
+    }
+
     pub fn count(&self) -> usize {
         self.words.iter().map(|word| word.count_ones() as usize).sum()
     }

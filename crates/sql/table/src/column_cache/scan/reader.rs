@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::metrics::Count;
 use datafusion::physical_plan::stream::RecordBatchReceiverStream;
-use daybook_query::ScanValue;
+use daybook_function::{SearchTest, TermKind};
+use daybook_query::{ScanValue, SearchedValue};
+use daybook_search::Query;
 use futures::stream::{self, StreamExt};
 
 use super::{Part, Result, Rows};
 use crate::column_cache::chunk::Wanted;
 use crate::column_cache::condition::{Condition, Hint, select};
-use crate::column_cache::{Batches, CacheError, Chunk, extremes};
+use crate::column_cache::search::KnownDocuments;
+use crate::column_cache::{Batches, CacheError, Chunk, ChunkSet, SearchIndex, extremes};
 
 /// The batches of a source that are buffered ahead of the consumer.
 const BATCHES_AHEAD: usize = 2;
@@ -30,6 +34,8 @@ pub(super) struct PartReader {
     /// See [`daybook_query::ScanValues`].
     pub only_extremes: bool,
     pub condition: Arc<Condition>,
+    pub searches: Arc<[Search]>,
+    pub set: Option<ChunkSet>,
     pub hints: Vec<Arc<Hint>>,
     /// Whether a sort needs the largest values. Later parts usually have them, so they are read first.
     pub is_reversed: bool,
@@ -38,6 +44,23 @@ pub(super) struct PartReader {
     pub chunk_rows: Count,
     pub source_rows: Count,
     pub additional_rows: Count,
+}
+
+/// A filter `document @@ query` that an index serves. Each row that the index finds has a lexeme of the query.
+pub(super) struct Search {
+    pub value: SearchedValue,
+    index: Arc<SearchIndex>,
+    query: Query,
+}
+
+impl Search {
+    pub fn of(filter: &Expr, indexes: &[Arc<SearchIndex>]) -> Option<Self> {
+        let test = SearchTest::of(filter).filter(|test| test.kind == TermKind::Lexemes)?;
+        let index = Arc::clone(indexes.iter().find(|index| index.serves(&test))?);
+        let text = test.requirement().and(test.text())?;
+        let query = Query::parse(None, &text).ok()?;
+        Some(Self { value: SearchedValue { document: index.value.clone(), query: text }, index, query })
+    }
 }
 
 impl PartReader {
@@ -51,7 +74,7 @@ impl PartReader {
         let out = stream.tx();
         stream.spawn_blocking(move || {
             let piece_rows = if batch_rows < SPLIT_BELOW_ROWS { batch_rows } else { usize::MAX };
-            for rows in reader.values_of(|columns| part.read_source(columns))?.take_while(|_| !out.is_closed()) {
+            for rows in reader.values_of(None, |columns| part.read_source(columns))?.take_while(|_| !out.is_closed()) {
                 let rows = rows?;
                 reader.source_rows.add(rows.num_rows());
                 for start in (0..rows.num_rows()).step_by(piece_rows) {
@@ -63,20 +86,38 @@ impl PartReader {
         stream.build().boxed()
     }
 
-    /// Computes the values from the plain columns that `read` returns.
-    fn values_of<E>(self: &Arc<Self>, read: impl FnOnce(&[usize]) -> Result<Batches, E>) -> Result<Batches, E> {
-        // The variants of a column are adjacent.
-        let mut columns = Vec::from_iter(self.values.iter().map(|value| value.column));
+    /// Computes the values from the plain columns that `read` returns. `set` keeps the documents for the next search.
+    fn values_of<E>(
+        self: &Arc<Self>,
+        set: Option<ChunkSet>,
+        read: impl FnOnce(&[usize]) -> Result<Batches, E>,
+    ) -> Result<Batches, E> {
+        let mut columns = Vec::new();
+        for value in &self.values {
+            let own =
+                self.search_of(value).map_or(std::slice::from_ref(&value.column), |search| search.index.columns());
+            columns.extend(own);
+        }
+        columns.sort_unstable();
         columns.dedup();
         let batches = read(&columns)?;
 
         let reader = Arc::clone(self);
         Ok(Box::new(batches.map(move |rows| {
             let rows = rows?;
-            let variants = reader.values.chunk_by(|one, other| one.column == other.column).zip(rows.columns());
-            let values = variants.flat_map(|(values, plain)| values.iter().map(|value| value.variant.of(plain)));
+            let position = |column: &usize| columns.partition_point(|other| other < column);
+            let compute = |value: &ScanValue| -> Result<ArrayRef> {
+                let Some(Search { index, .. }) = reader.search_of(value) else {
+                    return value.variant.of(rows.column(position(&value.column)));
+                };
+                let own = rows.project(&Vec::from_iter(index.columns().iter().map(position)))?;
+                let Some(set) = &set else { return index.values(&own) };
+                daybook_account::for_process(|| set.0.known_documents.get_or_init(KnownDocuments::new))
+                    .values(index, &own)
+            };
+            let values = reader.values.iter().map(compute).collect::<Result<_>>()?;
             let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-            Ok(RecordBatch::try_new_with_options(Arc::clone(&reader.schema), values.collect::<Result<_>>()?, &options)?)
+            Ok(RecordBatch::try_new_with_options(Arc::clone(&reader.schema), values, &options)?)
         })))
     }
 
@@ -98,13 +139,13 @@ impl PartReader {
     fn read_additional(self: &Arc<Self>, part: &dyn Part, batch_rows: usize) -> Result<Batches, CacheError> {
         let patch = part.patch().map(|patch| self.read_chunk(patch, &|| part.selection_in_patch(), batch_rows));
         let patch = patch.transpose()?.flatten();
-        let others = self.values_of(|columns| part.read_additional(columns))?;
+        let others = self.values_of(self.set.clone(), |columns| part.read_additional(columns))?;
         Ok(counted(Box::new(patch.into_iter().flatten().chain(others)), &self.additional_rows))
     }
 
     /// `None` if a hint excludes the whole chunk.
     fn read_chunk(
-        &self,
+        self: &Arc<Self>,
         chunk: &Chunk,
         selection: Selection<'_>,
         batch_rows: usize,
@@ -129,8 +170,52 @@ impl PartReader {
         if let Some(batches) = is_summarized.then(|| extremes::rows_like(chunk, &self.values, &self.schema)).flatten() {
             return Ok(Some(batches));
         }
+        if self.values.iter().any(|value| value.variant.searched.is_some()) {
+            return self.read_searched(chunk, rows, batch_rows).map(Some);
+        }
         let schema = Arc::clone(&self.schema);
         chunk.read_wanted(Wanted { values: &self.values, schema, rows, batch_rows, is_query: true }).map(Some)
+    }
+
+    /// Takes the searched values from the indexes of the chunk, and only the others from its columns.
+    fn read_searched(
+        self: &Arc<Self>,
+        chunk: &Chunk,
+        rows: Option<BooleanBuffer>,
+        batch_rows: usize,
+    ) -> Result<Batches, CacheError> {
+        if rows.as_ref().is_some_and(|rows| rows.count_set_bits() == 0) {
+            return Ok(Box::new(std::iter::empty()));
+        }
+
+        let mut found = Vec::new();
+        let mut others = Vec::new();
+        for (at, value) in self.values.iter().enumerate() {
+            let Some(Search { index, query, .. }) = self.search_of(value) else {
+                others.push(at);
+                continue;
+            };
+            match chunk.found_lexemes(index, query, rows.as_ref())? {
+                Some(documents) => found.push((at, documents)),
+                None => return self.values_of(None, |columns| chunk.read_rows(columns, rows)),
+            }
+        }
+
+        let values = Vec::from_iter(others.iter().map(|at| self.values[*at].clone()));
+        let schema = Arc::new(self.schema.project(&others)?);
+        let batches = chunk.read_wanted(Wanted { values: &values, schema, rows, batch_rows, is_query: true })?;
+        let schema = Arc::clone(&self.schema);
+        let mut first = 0;
+        Ok(Box::new(batches.map(move |rows| {
+            let (_, mut columns, count) = rows?.into_parts();
+            found.iter().for_each(|(at, documents)| columns.insert(*at, Arc::new(documents.slice(first, count))));
+            first += count;
+            Ok(RecordBatch::try_new(Arc::clone(&schema), columns)?)
+        })))
+    }
+
+    fn search_of(&self, value: &ScanValue) -> Option<&Search> {
+        value.variant.searched.map(|number| &self.searches[number])
     }
 }
 

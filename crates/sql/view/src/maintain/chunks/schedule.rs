@@ -7,19 +7,20 @@
 //! - `note_scan`: a query scans the relation, and new chunks would make the next scan faster.
 //! - `notice_load`: a table has gained many rows, as when a source first copies it.
 //! - `maintain`: the logs are large, or the cache has files that are no longer used.
+//! - `keep_indexes`: the relation has search indexes, which are a part of its chunks.
 //!
 //! For example, a view with a million rows gets no chunks while it is only updated. Its first full scan reads the
 //! key-value store, and requests chunks. The thread of the cache then writes them (`work.rs`) for the next scan.
 //!
 //! The methods belong to `RelationChunks`, which divides the keys of one relation into `ranges`, each with its own
-//! chunks and log. Scans call the first method, and the job that maintains the relation calls the other two.
+//! chunks and log. Scans call the first method, and the job that maintains the relation calls the others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use daybook_table::column_cache::{CachedRelation, ChunkSet, SetIdentity, WorkStatus};
+use daybook_table::column_cache::{CachedRelation, ChunkSet, SearchIndex, SetIdentity, WorkStatus};
 
 use crate::relation::StoredRelation;
 use crate::relation::links::Role;
@@ -28,6 +29,10 @@ use crate::state::chunks::range_chunks::ChunksById;
 
 /// A load adds at least this fraction of a full chunk. A smaller table is scanned quickly without chunks.
 const LOAD_CHUNK_DIVISOR: usize = 2;
+/// Rows of this size together are worth a chunk, however few they are.
+const CHUNK_BYTES_MIN: u64 = 4 << 20;
+/// So are this many rows with a search index. Each takes as long to search as a hundred others to scan.
+const INDEXED_ROWS_MIN: usize = 32;
 
 impl RelationChunks {
     /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
@@ -79,11 +84,56 @@ impl RelationChunks {
     /// Requests the work that would make the next scan faster. The caller must hold no lock.
     pub(crate) fn note_scan(self: &Arc<Self>, shared: &Arc<StoredRelation>, set: &ChunkSet) {
         set.note_scan();
-        let mut ranges = self.ranges.lock();
-        ranges.note_scan();
-        let is_due = ranges.next_task(&ChunksById::of(set), set.rows_min()).is_some();
-        drop(ranges);
+        self.ranges.lock().note_scan();
+        self.request_if_due(shared, set);
+    }
 
+    /// Requests the work for search indexes if these have changed, or with `is_periodic` if there are any. The caller must
+    /// hold no lock.
+    pub fn keep_indexes(self: &Arc<Self>, shared: &Arc<StoredRelation>, is_periodic: bool) {
+        let links = shared.links();
+        let wanted = || links.search_indexes.iter().filter(|index| index.fits(&self.schema));
+        let is_same = self.ranges.lock().indexes.iter().map(|own| own.id).eq(wanted().map(|index| index.id));
+        if is_same && (links.search_indexes.is_empty() || !is_periodic) {
+            return;
+        }
+
+        let Some(set) = self.cache_files(shared) else { return };
+        let wanted = Vec::from_iter(wanted().cloned());
+        set.set_has_indexes(!wanted.is_empty());
+        self.ranges.lock().want_indexes(&wanted);
+        self.request_if_due(shared, &set);
+    }
+
+    /// The share of the rows that has all `indexes` or is too small to need them, and the size of these.
+    pub fn coverage(&self, shared: &StoredRelation, indexes: &[Arc<SearchIndex>]) -> Option<(f64, u64)> {
+        let set = self.cache_files(shared)?;
+        let rows_min = INDEXED_ROWS_MIN.min(set.rows_min());
+        let ranges = self.ranges.lock();
+        let chunks = ChunksById::of(&set);
+
+        let mut lacking = 0;
+        let mut bytes = 0;
+        for range in &ranges.all {
+            let base = range.chunks.and_then(|ids| chunks.find(ids)).map(|own| own.base);
+            let own = base.and_then(|base| indexes.iter().map(|index| base.index_bytes(index)).sum::<Option<u64>>());
+            bytes += own.unwrap_or(0);
+            lacking += if own.is_none() && range.row_count() >= rows_min { range.row_count() } else { 0 };
+        }
+        Some((1.0 - lacking as f64 / ranges.rows().max(1) as f64, bytes))
+    }
+
+    /// The fewest rows for which a range gets a base. The caller must hold no lock.
+    pub(super) fn rows_min(&self, shared: &StoredRelation, set: &ChunkSet) -> usize {
+        let size = shared.states.recent().map(|published| (published.result.count(), published.result.total_bytes()));
+        let by_size = size.and_then(|(rows, bytes)| CHUNK_BYTES_MIN.saturating_mul(rows).checked_div(bytes));
+        let by_size = by_size.filter(|_| self.ranges.lock().indexes.is_empty()).map_or(0, |rows| rows as usize);
+        by_size.max(INDEXED_ROWS_MIN).min(set.rows_min())
+    }
+
+    fn request_if_due(self: &Arc<Self>, shared: &Arc<StoredRelation>, set: &ChunkSet) {
+        let rows_min = self.rows_min(shared, set);
+        let is_due = self.ranges.lock().next_task(&ChunksById::of(set), rows_min).is_some();
         if is_due {
             self.request(shared, set);
         }

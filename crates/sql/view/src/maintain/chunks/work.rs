@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use datafusion::arrow::array::{Int32Array, RecordBatch};
-use daybook_table::column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, WorkStatus};
+use daybook_table::column_cache::{CacheError, Chunk, ChunkSet, ChunkWriter, IndexedAs, WorkStatus};
 use daybook_types::Lsn;
 use hashbrown::HashSet;
 
@@ -62,7 +62,9 @@ impl RelationChunks {
             return Ok(WorkStatus::Done);
         }
 
+        let rows_min = self.rows_min(shared, set);
         let mut ranges = self.ranges.lock();
+        let has_indexes = !ranges.indexes.is_empty();
         let rows = ranges.rows();
         let load = ranges.load.state(rows, Instant::now());
         // The end of a load counts as a scan, so that the new rows get chunks before the first query.
@@ -71,13 +73,14 @@ impl RelationChunks {
         }
 
         let chunks = ChunksById::of(set);
-        ranges.drop_useless_chunks(&chunks, set.rows_min());
-        let next = ranges.next_task(&chunks, set.rows_min()).or_else(|| ranges.task_of_load(set.chunk_rows()));
+        ranges.drop_useless_chunks(&chunks, rows_min);
+        let next = ranges.next_task(&chunks, rows_min).or_else(|| ranges.task_of_load(set.chunk_rows()));
         if next.is_none() {
             ranges.load.finish();
         }
         let next = next.map(|(task, index)| (task, index, ranges.all[index].chunks.and_then(|ids| chunks.find(ids))));
-        let used = HashSet::from_iter(ranges.all.iter().filter_map(|range| range.chunks).flat_map(ChunkIds::all));
+        let mut used = HashSet::from_iter(ranges.all.iter().filter_map(|range| range.chunks).flat_map(ChunkIds::all));
+        used.extend(self.stored_ids.lock().iter().flatten());
         self.has_unused_chunks.store(false, Ordering::Release);
         drop((ranges, chunks));
         delete_others(set, &used)?;
@@ -98,8 +101,11 @@ impl RelationChunks {
         }
 
         // While a load is applied, the machine is busy. With the usual pauses, its chunks would be minutes late.
-        let is_urgent = load != LoadState::None && matches!(progress, Ok(WorkStatus::More));
-        if is_urgent { Ok(WorkStatus::Urgent) } else { progress }
+        match progress {
+            Ok(WorkStatus::More) if has_indexes => Ok(WorkStatus::Required),
+            Ok(WorkStatus::More) if load != LoadState::None => Ok(WorkStatus::Urgent),
+            other => other,
+        }
     }
 
     /// Writes the rows of a range from the store. If they are too many for one chunk, the range is divided.
@@ -111,6 +117,7 @@ impl RelationChunks {
         task: Task,
     ) -> Result<WorkStatus, CacheError> {
         let mut writer = set.writer()?;
+        writer.add_indexes(self.ranges.lock().indexes.clone());
         let Some(start) = self.begin_base(shared, index) else { return Ok(WorkStatus::After(STEP_PAUSE)) };
 
         // Equal parts leave no rest that is too small for a chunk.
@@ -211,6 +218,8 @@ impl RelationChunks {
     ) -> Result<(), CacheError> {
         let mut writer = set.writer()?;
         let mut ranges = self.ranges.lock();
+        // A patch is soon written again, and has so few vectors that a search can compare them all.
+        writer.add_indexes(ranges.indexes.iter().filter(|index| matches!(index.kind, IndexedAs::Terms(_))).cloned());
         let range = &mut ranges.all[index];
         let Some((ids, log)) = range.chunks.zip(range.log.as_mut()) else { return Ok(()) };
         let segments = log.segments().to_vec();

@@ -379,11 +379,13 @@ impl<'a> LiveOutput<'a> {
     /// Has those changes written to the cache if they are many, and gives up chunks if they exceed `bytes_max`.
     pub fn maintain_chunks(&self, bytes_max: usize) {
         self.chunks.maintain(&self.context.shared, bytes_max);
+        self.chunks.keep_indexes(&self.context.shared, true);
     }
 
-    /// Has the chunks of a table written when a load has ended.
+    /// Has the chunks of a table written when a load has ended, or when its search indexes have changed.
     pub fn notice_load(&self) {
         self.chunks.notice_load(&self.context.shared);
+        self.chunks.keep_indexes(&self.context.shared, false);
     }
 
     /// Frees the memory of the changes that are stored.
@@ -437,6 +439,7 @@ impl<'a> LiveOutput<'a> {
     }
 
     pub fn committed(&mut self) {
+        self.chunks.committed();
         self.has_changed = false;
         self.has_stored_columns = true;
         let mut published = self.write();

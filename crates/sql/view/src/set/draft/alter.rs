@@ -26,7 +26,7 @@ use daybook_text::{is_temporary, sqlstate};
 
 use super::{Draft, DraftError};
 use crate::relation::sink_relations::sink_of_outbox;
-use crate::state::index::IndexKey;
+use crate::state::index::PlannedIndex;
 
 /// Each index is updated with every change of its view.
 const INDEXES_PER_VIEW_MAX: usize = 32;
@@ -208,7 +208,7 @@ impl Draft {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
 
-        IndexKey::new(&schema, &index.parts)?;
+        PlannedIndex::new(&schema, &index.parts)?;
         self.set_index(&old, name, Some(index))
     }
 

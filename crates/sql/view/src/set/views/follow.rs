@@ -51,7 +51,7 @@ use crate::relation::sink_relations::{sink_of_outbox, sinks_of};
 use crate::relation::{Stop, StoredRelation};
 use crate::set::placement::Placement;
 use crate::set::sink_input::key_choice::indexes_for_sinks;
-use crate::state::index::IndexKey;
+use crate::state::index::{IndexKey, PlannedIndex};
 use crate::state::table::has_same_columns;
 use crate::store::state_dir::state_name;
 use crate::types::definition::ViewDefinition;
@@ -512,12 +512,20 @@ impl Set {
             .indexes()
             .into_iter()
             .filter(|(name, _)| labeled.get(name).is_none_or(|index| self.placement.includes_index(index, node)));
-        let declared = declared.filter_map(|(_, index)| IndexKey::of_index(&shared.schema, &index).ok());
-        let declared = declared.flat_map(|key| key.with_collated(&shared.schema));
+        let mut ordered = Vec::new();
+        let mut search_indexes = Vec::new();
+        for index in declared.filter_map(|(_, index)| PlannedIndex::of_index(&shared.schema, &index).ok()) {
+            match index {
+                PlannedIndex::Ordered(key) => ordered.extend(key.with_collated(&shared.schema)),
+                PlannedIndex::Search(parts) => search_indexes.extend(parts),
+            }
+        }
+        search_indexes.sort_unstable_by_key(|index| index.id);
+        search_indexes.dedup_by_key(|index| index.id);
         let of_sinks =
             running.planned.iter().flat_map(|planned| indexes_for_sinks(&shared.name(), &planned.shape, definitions));
         let of_sinks = of_sinks.filter_map(|columns| IndexKey::of_columns(&shared.schema, &columns));
-        let indexes = declared.map(Arc::new).chain(of_sinks).collect();
+        let indexes = ordered.into_iter().map(Arc::new).chain(of_sinks).collect();
 
         let old = self.replaced.iter().find(|(_, old)| Some(state_name(&old.dir)) == binding.replaces);
         let predecessor = old.map(|(_, old)| Arc::downgrade(&old.shared)).unwrap_or_default();
@@ -533,7 +541,7 @@ impl Set {
         let sinks = sinks_of(&shared.name(), definitions).map(|(name, _)| name.clone()).collect();
         let definitions = Arc::clone(definitions.stored());
         let upstreams = upstreams.collect();
-        Links { id: None, definitions, upstreams, sinks, indexes, columns, role, origin }
+        Links { id: None, definitions, upstreams, sinks, indexes, search_indexes, columns, role, origin }
     }
 
     /// Renews the links of a temporary view, which belongs to one subscription. It follows an input that was renamed.

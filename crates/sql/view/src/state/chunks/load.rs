@@ -53,6 +53,10 @@ impl Load {
         *self = Self { is_ascending, pause: Some((now, rows)), ..Self::new(rows) };
     }
 
+    pub fn is_running(&self) -> bool {
+        self.pause.is_some()
+    }
+
     pub fn is_ascending(&self) -> bool {
         self.is_ascending
     }

@@ -7,6 +7,7 @@
 //! - A range that queries read gets a new base if it has none, or if about a tenth of its rows has changed.
 //! - A log is moved into the patch when scans have spent enough time on it, or when the logs use too much memory.
 //! - A range that no query reads gives up its files when half of its rows have changed.
+//! - With search indexes, every range counts as read, and a base that has other indexes is written again.
 //!
 //! `work.rs` executes these tasks. Bases and patches are both called *chunks*. A *storage key* is the encoded key of a
 //! row. A *load* is a period in which a table gains many rows, as when a source first copies it. If its keys ascend,
@@ -16,8 +17,10 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use daybook_table::column_cache::SearchIndex;
 
 use super::change_log::{ChangeLog, LogEntry, entries};
 use super::load::Load;
@@ -28,6 +31,8 @@ use crate::store::row_codec::{EncodedRows, STORAGE_KEY_BYTES_MAX};
 static END: [u8; STORAGE_KEY_BYTES_MAX + 17] = [u8::MAX; STORAGE_KEY_BYTES_MAX + 17];
 /// Logs are moved into patches if they exceed this together, or a quarter of the memory that they may use.
 const LOG_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The same with search indexes. Each search reads these logs, and each checkpoint stores them.
+pub(super) const INDEXED_LOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The numbers of changed rows at which a range gets a new base, and at which it gives up its chunks. Each is a
 /// fraction of the rows of its base, with a minimum.
@@ -46,6 +51,8 @@ pub(crate) type KeyBounds = Range<Bytes>;
 pub(crate) struct ChunkRanges {
     pub all: Vec<ChunkRange>,
     pub load: Load,
+    /// What the chunks should have.
+    pub indexes: Vec<Arc<SearchIndex>>,
     log_bytes: usize,
     bitmap_bytes: usize,
     /// The last limit for [`Self::memory_bytes`].
@@ -88,7 +95,7 @@ impl ChunkRanges {
 
     pub fn new(all: Vec<ChunkRange>) -> Self {
         let load = Load::new(all.iter().map(ChunkRange::row_count).sum());
-        let mut ranges = Self { all, load, log_bytes: 0, bitmap_bytes: 0, bytes_max: usize::MAX };
+        let mut ranges = Self { all, load, indexes: Vec::new(), log_bytes: 0, bitmap_bytes: 0, bytes_max: usize::MAX };
         ranges.recount();
         ranges
     }
@@ -126,6 +133,14 @@ impl ChunkRanges {
         }
     }
 
+    /// Has all ranges get chunks with these indexes. A running load is awaited, because it would soon outdate them.
+    pub fn want_indexes(&mut self, indexes: &[Arc<SearchIndex>]) {
+        self.indexes = indexes.to_vec();
+        if !self.load.is_running() {
+            self.all.iter_mut().for_each(|range| range.is_scanned = true);
+        }
+    }
+
     pub fn note_scan(&mut self) {
         for range in &mut self.all {
             range.is_scanned = true;
@@ -139,7 +154,8 @@ impl ChunkRanges {
     /// The most urgent work, and the index of its range.
     pub fn next_task(&self, chunks: &ChunksById, rows_min: usize) -> Option<(Task, usize)> {
         let numbered = || self.all.iter().enumerate();
-        let due = numbered().filter_map(|(index, range)| Some((range.task(chunks, rows_min)?, index))).min();
+        let due =
+            numbered().filter_map(|(index, range)| Some((range.task(chunks, rows_min, &self.indexes)?, index))).min();
         if !self.has_large_logs() || due.is_some_and(|(task, _)| task < Task::WriteBase) {
             return due;
         }
@@ -147,8 +163,9 @@ impl ChunkRanges {
         let logged = numbered().filter(|(_, range)| range.chunks.is_some() && range.log_entries() > 0);
         let largest = logged.max_by_key(|(_, range)| range.log_bytes());
         // A patch would have to hold all rows that a growing range has gained.
-        let task =
-            |(index, range): (usize, &ChunkRange)| (range.task(chunks, rows_min).unwrap_or(Task::WritePatch), index);
+        let task = |(index, range): (usize, &ChunkRange)| {
+            (range.task(chunks, rows_min, &self.indexes).unwrap_or(Task::WritePatch), index)
+        };
         largest.map(task).or(due)
     }
 
@@ -177,7 +194,8 @@ impl ChunkRanges {
 
     /// Gives up the chunks that the cache no longer has or that are no longer useful, and combines the ranges without any.
     pub fn drop_useless_chunks(&mut self, chunks: &ChunksById, rows_min: usize) {
-        let useless = self.all.iter_mut().filter(|range| range.task(chunks, rows_min) == Some(Task::Forget));
+        let useless =
+            self.all.iter_mut().filter(|range| range.task(chunks, rows_min, &self.indexes) == Some(Task::Forget));
         useless.for_each(ChunkRange::drop_chunks);
 
         self.all.dedup_by(|next, previous| {
@@ -227,7 +245,8 @@ impl ChunkRanges {
     }
 
     pub fn has_large_logs(&self) -> bool {
-        self.log_bytes > LOG_BYTES_MAX.min(self.bytes_max / 4)
+        let limit = if self.indexes.is_empty() { LOG_BYTES_MAX } else { INDEXED_LOG_BYTES_MAX };
+        self.log_bytes > limit.min(self.bytes_max / 4)
     }
 
     /// Gives up the chunks of the ranges that use the most memory. Returns whether there were any.
@@ -281,7 +300,7 @@ impl ChunkRange {
         self.scan_cost = 0;
     }
 
-    fn task(&self, chunks: &ChunksById, rows_min: usize) -> Option<Task> {
+    fn task(&self, chunks: &ChunksById, rows_min: usize, indexes: &[Arc<SearchIndex>]) -> Option<Task> {
         let is_worth_a_base = self.is_scanned && self.row_count() >= rows_min;
         let Some((ids, log)) = self.chunks.zip(self.log.as_ref()) else {
             return is_worth_a_base.then_some(Task::WriteBase);
@@ -293,7 +312,7 @@ impl ChunkRange {
         let changed = (chunks.added_rows() + gained).max(chunks.removed_rows() + lost);
         let base_rows = chunks.base.rows();
 
-        if changed >= REWRITTEN_AT.of(base_rows) && self.is_scanned {
+        if (changed >= REWRITTEN_AT.of(base_rows) || !chunks.base.has_only(indexes)) && self.is_scanned {
             Some(if is_worth_a_base { Task::WriteBase } else { Task::Forget })
         } else if changed >= FORGOTTEN_AT.of(base_rows) {
             Some(Task::Forget)

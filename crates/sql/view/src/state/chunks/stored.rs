@@ -25,7 +25,7 @@ use daybook_types::codec::{Codec, Reader};
 use super::RelationChunks;
 use super::change_log::{ChangeLog, entries};
 use super::range_chunks::ChunkIds;
-use super::ranges::{ChunkRange, ChunkRanges};
+use super::ranges::{ChunkRange, ChunkRanges, INDEXED_LOG_BYTES_MAX};
 use crate::store::checkpoint::CheckpointSummary;
 use crate::store::row_codec::RowCodec;
 use crate::types::run_error::{RunError, lost, state_failed};
@@ -76,10 +76,13 @@ impl RelationChunks {
         batch: &mut TablesBatch,
     ) -> Result<(), RunError> {
         self.has_new_chunks.store(false, Ordering::Release);
-        let mut room = if is_last { usize::MAX } else { LOG_BYTES_MAX };
+        let has_indexes = !self.ranges.lock().indexes.is_empty();
+        let room = if has_indexes { 2 * INDEXED_LOG_BYTES_MAX } else { LOG_BYTES_MAX };
+        let mut room = if is_last { usize::MAX } else { room };
 
         let mut ranges = Vec::<StoredRange>::new();
-        for range in &mut self.ranges.lock().all {
+        let mut present = self.ranges.lock();
+        for range in &mut present.all {
             let chunks = range.chunks.filter(|_| range.log_bytes() <= room);
             // Neighboring ranges without chunks are stored as one.
             if let Some(previous) = ranges.last_mut().filter(|previous| previous.chunks.or(chunks).is_none()) {
@@ -96,6 +99,9 @@ impl RelationChunks {
                 log: log.unwrap_or_default(),
             });
         }
+        let named = ranges.iter().filter_map(|range| range.chunks.filter(|_| has_indexes));
+        self.stored_ids.lock()[1] = named.flat_map(ChunkIds::all).collect();
+        drop(present);
         assert_eq!(
             ranges.iter().map(|range| range.rows).sum::<i64>(),
             progress.rows as i64,
@@ -108,6 +114,13 @@ impl RelationChunks {
         batch
             .put(meta, CHUNKS, daybook_types::codec::encode(FORMAT_VERSION, |out| out.put(&ranges)))
             .map_err(state_failed)
+    }
+
+    /// Call it when the checkpoint is stored.
+    pub fn committed(&self) {
+        let [last, next] = &mut *self.stored_ids.lock();
+        self.has_unused_chunks.fetch_or(last != next, Ordering::AcqRel);
+        last.clone_from(next);
     }
 }
 

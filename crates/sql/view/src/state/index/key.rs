@@ -20,8 +20,8 @@ use datafusion::arrow::array::{Array, ArrayRef, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::row::{RowConverter, Rows, SortField};
+use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
@@ -30,7 +30,7 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr, expressions}
 use datafusion::sql::sqlparser::ast;
 use daybook_dataflow::evaluate_rows;
 use daybook_query::{
-    QueryContext, SqlError, adds_time_zone, context_of_rows, is_row_by_row, move_to_utc, on_expr, over_scan,
+    QueryContext, SqlError, adds_time_zone, comparable_form, context_of_rows, is_row_by_row, on_expr, over_scan,
     parse_expression, select_from_rows, to_sql_error,
 };
 use daybook_sql_catalog::{IndexDefinition, IndexPart};
@@ -94,10 +94,7 @@ impl IndexKey {
     /// Plans an index that was defined earlier. Fails if a migration has dropped one of its columns, or has given it a
     /// type for which the index is not valid.
     pub fn of_index(schema: &SchemaRef, index: &IndexDefinition) -> Result<Self, SqlError> {
-        match &index.dropped_column {
-            Some(name) => Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" was dropped"))),
-            None => Self::new(schema, &index.parts),
-        }
+        Self::new(schema, present_parts(index)?)
     }
 
     /// Plans a unique index. Concurrent transactions can know its columns under different names and positions. They must
@@ -242,21 +239,7 @@ impl KeyPart {
         let value = parse_expression(&part.sql())?;
         let columns = DFSchema::try_from(Arc::clone(schema)).map_err(to_sql_error)?;
 
-        let plan =
-            context.plan_query(select_from_rows([value.clone()]), &[]).map_err(|error| match error.sqlstate {
-                sqlstate::UNDEFINED_FUNCTION => error.with_hint("an index can call only built-in functions"),
-                _ => error,
-            })?;
-        if !context.is_immutable(&plan) {
-            return Err(not_immutable().with_hint("remove the current time, the session or the random value"));
-        }
-        let shown = result_of(&context.optimize(&plan)?, schema).filter(|_| is_row_by_row(&plan));
-        let shown = shown.ok_or_else(|| {
-            SqlError::unsupported("an index cannot have aggregates, windows or functions that return sets")
-        })?;
-        if depends_on_time_zone(&shown, &columns) {
-            return Err(not_immutable().with_hint("convert each timestamptz with AT TIME ZONE 'UTC' first"));
-        }
+        let (plan, shown) = planned_value(&context, value.clone(), &columns)?;
 
         let is_collated = has_collate_clause(&value);
         let collated = context.collated_columns(&plan)?;
@@ -284,36 +267,39 @@ impl KeyPart {
     }
 }
 
-/// Removes what differs between sessions, or between conditions and sorts. If the result equals a part of an index, it has
-/// the order of `value`, because no part depends on the time zone.
-pub fn comparable_form(value: Expr, columns: &Schema) -> Expr {
-    let type_of = |expr: &Expr| Some(columns.field_with_name(&expr.try_as_col()?.name).ok()?.data_type().clone());
-    let simplified = value.clone().transform_up(on_expr(&mut |part| {
-        Ok(match part {
-            Expr::Column(column) => Transformed::yes(Expr::Column(Column::new_unqualified(column.name))),
-            Expr::Cast(cast)
-                if type_of(&cast.expr).is_some_and(|from| is_same_instant(&from, cast.field.data_type())) =>
-            {
-                Transformed::yes(*cast.expr)
-            }
-            Expr::ScalarFunction(mut call)
-                if call.name() == "sort_key"
-                    && call.args.first().and_then(type_of).is_some_and(|kind| kind.is_floating()) =>
-            {
-                Transformed::yes(call.args.swap_remove(0))
-            }
-            Expr::ScalarFunction(mut call) => {
-                move_to_utc(&mut call);
-                Transformed::yes(Expr::ScalarFunction(call))
-            }
-            other => Transformed::no(other),
-        })
-    }));
-    simplified.map_or(value, |simplified| simplified.data)
+/// Fails if a migration has dropped a column of the index.
+pub(super) fn present_parts(index: &IndexDefinition) -> Result<&[IndexPart], SqlError> {
+    match &index.dropped_column {
+        Some(name) => Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" was dropped"))),
+        None => Ok(&index.parts),
+    }
+}
+
+/// The plan of a query for `value`, and its optimized expression. Fails if that depends on more than its row.
+pub(super) fn planned_value(
+    context: &QueryContext,
+    value: ast::Expr,
+    columns: &DFSchema,
+) -> Result<(LogicalPlan, Expr), SqlError> {
+    let plan = context.plan_query(select_from_rows([value]), &[]).map_err(|error| match error.sqlstate {
+        sqlstate::UNDEFINED_FUNCTION => error.with_hint("an index can call only built-in functions"),
+        _ => error,
+    })?;
+    if !context.is_immutable(&plan) {
+        return Err(not_immutable().with_hint("remove the current time, the session or the random value"));
+    }
+    let optimized = result_of(&context.optimize(&plan)?, columns.as_arrow()).filter(|_| is_row_by_row(&plan));
+    let optimized = optimized.ok_or_else(|| {
+        SqlError::unsupported("an index cannot have aggregates, windows or functions that return sets")
+    })?;
+    if depends_on_time_zone(&optimized, columns) {
+        return Err(not_immutable().with_hint("convert each timestamptz with AT TIME ZONE 'UTC' first"));
+    }
+    Ok((plan, optimized))
 }
 
 /// Replaces the name of each column by its position in `schema`.
-fn with_positions(value: Expr, schema: &Schema) -> Result<Expr, SqlError> {
+pub(super) fn with_positions(value: Expr, schema: &Schema) -> Result<Expr, SqlError> {
     let numbered = value.transform_up(on_expr(&mut |part| {
         Ok(match part {
             Expr::Column(column) => Transformed::yes(ident(format!("#{}", schema.index_of(&column.name)?))),
@@ -321,10 +307,6 @@ fn with_positions(value: Expr, schema: &Schema) -> Result<Expr, SqlError> {
         })
     }));
     Ok(numbered.map_err(to_sql_error)?.data)
-}
-
-fn is_same_instant(from: &DataType, to: &DataType) -> bool {
-    matches!((from, to), (DataType::Timestamp(from, Some(_)), DataType::Timestamp(to, Some(_))) if from == to)
 }
 
 fn has_collate_clause(value: &ast::Expr) -> bool {

@@ -18,6 +18,9 @@ use crate::plan::names::SessionNames;
 /// The OID of the B-tree access method.
 pub(super) const BTREE: i32 = 403;
 
+/// The rows of `pg_am` for search indexes.
+pub(super) const SEARCH_METHODS: [(i32, &str); 4] = [(2742, "gin"), (783, "gist"), (8002, "hnsw"), (8003, "ivfflat")];
+
 pub(super) fn smallint(name: &str) -> Field {
     Field::new(name, DataType::Int16, true)
 }
@@ -85,12 +88,13 @@ pub(super) fn pg_class(names: &SessionNames) -> SystemTable {
 /// The row of an index is that of its relation, with other values at these positions of the columns of `pg_class`.
 fn index_class_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, oids: &Oids, roles: &Roles) -> Row {
     let mut row = class_row(relation, oids, roles);
+    let method = SEARCH_METHODS.into_iter().find(|(_, name)| Some(*name) == index.definition.search_method());
     let columns = i16::try_from(index.definition.parts.len()).unwrap_or(i16::MAX);
     let different = [
         (0, int(oid)),
         (1, texts(&index.name)),
         (3, int(0)),
-        (6, int(BTREE)),
+        (6, int(method.map_or(BTREE, |(oid, _)| oid))),
         (13, flag(false)),
         (16, texts("i")),
         (17, ScalarValue::Int16(Some(columns))),

@@ -23,13 +23,14 @@ use crate::plan::names::SessionNames;
 pub(crate) fn index_definition(relation: &RelationInfo, index: &IndexInfo, column: usize) -> String {
     let IndexInfo { name, definition, .. } = index;
     if let Some(column) = column.checked_sub(1) {
-        return definition.parts.get(column).map(IndexPart::to_string).unwrap_or_default();
+        return definition.parts.get(column).map(|part| part.value().to_string()).unwrap_or_default();
     }
 
     let [name, schema, relation] = [name, &relation.schema_name, &relation.name].map(|name| quoted(name));
     let unique = if definition.is_unique() { "UNIQUE " } else { "" };
     format!(
-        "CREATE {unique}INDEX {name} ON {schema}.{relation} USING btree ({}){}",
+        "CREATE {unique}INDEX {name} ON {schema}.{relation} USING {} ({}){}",
+        definition.search_method().unwrap_or("btree"),
         definition.list(),
         definition.options_clause()
     )
@@ -109,7 +110,8 @@ fn index_row(relation: &RelationInfo, index: &IndexInfo, oid: i32, of: i32) -> R
     let is_unique = index.definition.is_unique();
     let count = ScalarValue::Int16(i16::try_from(parts.len()).ok());
     let zeros = numbers(parts.iter().map(|_| 0))?;
-    let expressions = Vec::from_iter(parts.iter().filter(|part| part.column().is_none()).map(IndexPart::to_string));
+    let expressions =
+        Vec::from_iter(parts.iter().filter(|part| part.column().is_none()).map(|part| part.value().to_string()));
 
     let mut row = vec![int(oid), int(of), count.clone(), count];
     // Unique, NULLs not, primary, exclusion, immediate, clustered, valid, checks xmin, ready, live, replica identity.

@@ -103,6 +103,7 @@ pub(crate) fn pg_type(field: &Field) -> (i32, i16, i32) {
         Some("oid") => (26, 4, -1),
         Some("name") => (19, 64, -1),
         Some("bpchar") => (1042, -1, modifier_of(field).map_or(-1, |characters| characters.saturating_add(4))),
+        _ if daybook_value::is_vector(field) => (super::types::VECTOR, -1, modifier_of(field).unwrap_or(-1)),
         _ => plain(field.data_type()),
     };
 

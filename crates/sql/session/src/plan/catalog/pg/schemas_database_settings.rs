@@ -122,7 +122,8 @@ pub(super) fn pg_settings(names: &SessionNames) -> SystemTable {
 pub(super) fn pg_am() -> SystemTable {
     SystemTable::new(vec![oid("oid"), name("amname"), text("amhandler"), text("amtype")], || {
         let row = |oid, name, kind| vec![int(oid), texts(name), texts("-"), texts(kind)];
-        Ok(vec![row(2, "heap", "t"), row(403, "btree", "i")])
+        let searching = super::class::SEARCH_METHODS.map(|(oid, name)| row(oid, name, "i"));
+        Ok([row(2, "heap", "t"), row(403, "btree", "i")].into_iter().chain(searching).collect())
     })
 }
 

@@ -4,13 +4,15 @@
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::scalar::ScalarValue;
 
-use super::oids::{PG_CATALOG, int, name, oid};
+use super::oids::{PG_CATALOG, PUBLIC, int, letter, name, oid};
 use crate::plan::catalog::system_table::{Row, SystemTable, boolean, integer, list, text, texts};
 
 /// OID, name, size in bytes, category, array OID and SQL standard name.
 type Type = (i32, &'static str, i16, &'static str, i32, &'static str);
 
-const TYPES: [Type; 34] = [
+pub(super) const VECTOR: i32 = daybook_value::VECTOR_OID.cast_signed();
+
+const TYPES: [Type; 36] = [
     (16, "bool", 1, "B", 1000, "boolean"),
     (17, "bytea", -1, "U", 1001, "bytea"),
     (18, "char", 1, "Z", 1002, "\"char\""),
@@ -37,6 +39,8 @@ const TYPES: [Type; 34] = [
     (1184, "timestamptz", 8, "D", 1185, "timestamp with time zone"),
     (1186, "interval", 16, "T", 1187, "interval"),
     (1266, "timetz", 12, "D", 1270, "time with time zone"),
+    // No column has this type, but the clients of pgvector look for it.
+    (1560, "bit", -1, "V", 1561, "bit"),
     (1700, "numeric", -1, "N", 1231, "numeric"),
     (2205, "regclass", 4, "N", 2210, "regclass"),
     (2206, "regtype", 4, "N", 2211, "regtype"),
@@ -44,6 +48,7 @@ const TYPES: [Type; 34] = [
     (2278, "void", 4, "P", 0, "void"),
     (2950, "uuid", 16, "U", 2951, "uuid"),
     (3802, "jsonb", -1, "U", 3807, "jsonb"),
+    (VECTOR, "vector", -1, "U", VECTOR + 1, "vector"),
     (2276, "any", 4, "P", 0, "\"any\""),
 ];
 
@@ -59,6 +64,7 @@ pub(crate) fn type_name(oid: i32, modifier: i32) -> String {
                 format!("numeric({},{})", modifier >> 16, modifier & 0xffff)
             }
             (1042 | 1043, 4..) => format!("{name}({})", modifier - 4),
+            (VECTOR, 1..) => format!("{name}({modifier})"),
             (1083 | 1114 | 1184, 0..) => name.replacen(' ', &format!("({modifier}) "), 1),
             _ => (*name).to_owned(),
         };
@@ -78,6 +84,7 @@ pub(crate) fn type_oid(name: &str) -> Option<i32> {
         None => known(match name.as_str() {
             "int" => "int4",
             "decimal" => "numeric",
+            "public.vector" => "vector",
             other => other,
         })
         .map(|known| known.0),
@@ -92,11 +99,11 @@ pub(super) fn pg_type_table() -> SystemTable {
         oid("typowner"),
         Field::new("typlen", DataType::Int16, true),
         boolean("typbyval"),
-        text("typtype"),
+        letter("typtype"),
         text("typcategory"),
         boolean("typispreferred"),
         boolean("typisdefined"),
-        text("typdelim"),
+        letter("typdelim"),
         oid("typrelid"),
         oid("typsubscript"),
         oid("typelem"),
@@ -135,15 +142,15 @@ fn row(oid: i32, name: &str, length: i16, category: &str, element: i32, array: i
     let none = || ScalarValue::Utf8(None);
     let is_array = name.starts_with('_');
     // ADBC identifies a type by the name of its receive function.
-    let has_separator =
-        matches!(category, "D" | "T" | "P") || matches!(name, "json" | "jsonb" | "numeric" | "uuid" | "pg_node_tree");
+    let has_separator = matches!(category, "D" | "T" | "P")
+        || matches!(name, "json" | "jsonb" | "numeric" | "uuid" | "pg_node_tree" | "bit" | "vector");
     let separator = if has_separator { "_" } else { "" };
     let function =
         |kind: &str| texts(if is_array { format!("array_{kind}") } else { format!("{name}{separator}{kind}") });
     vec![
         int(oid),
         texts(name),
-        int(PG_CATALOG),
+        int(if [oid, element].contains(&VECTOR) { PUBLIC } else { PG_CATALOG }),
         int(10),
         ScalarValue::Int16(Some(length)),
         flag(length > 0 && length <= 8),
