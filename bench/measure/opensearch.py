@@ -31,6 +31,7 @@ class OpenSearch(harness.Server):
         # It does not start as root.
         as_user = ["unshare", "--map-user=65534", "--map-group=65534"] if os.geteuid() == 0 else []
         self.spawn(*as_user, home / "bin" / "opensearch", *(f"-E{name}={value}" for name, value in settings.items()), env=os.environ | variables)
+        self.pid = self.processes[0].pid
         wait_until("OpenSearch is ready", lambda: self.request("GET", "/_cluster/health?wait_for_status=yellow"), 300)
         VERSIONS[self.name] = self.request("GET", "/")["version"]["number"]
 

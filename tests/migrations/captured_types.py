@@ -248,6 +248,10 @@ def test_a_search_uses_the_stems_of_the_captured_database():
             session.execute("UPDATE texts SET words = to_tsvector(language::regconfig, body)")
         app.capture()
         expect_same(app, as_queries(queries) + create_views(app, queries))
+        app.sql("CREATE TABLE own (id int PRIMARY KEY, words tsvector)", "INSERT INTO own SELECT 1, to_tsvector(body) FROM texts WHERE language = 'english'")
+        app.expect("SELECT id FROM own, texts WHERE own.words @@ to_tsquery('added') AND language = 'english'", [(1,)])
+        assert "another release" in str(app.refusal("INSERT INTO own SELECT 2, words FROM texts LIMIT 1"))
+        assert "cannot combine" in str(app.refusal("SELECT own.words || texts.words FROM own, texts"))
         assert "German stems" in str(app.refusal("SELECT words @@ plainto_tsquery('german', body) FROM texts"))
 
 

@@ -23,6 +23,9 @@ INDEXES = [
 WORDS = ["jam", "print:* & !w1", "printer <-> jam", "w7 | größere", "!jam", "jam:A", "jam <2> printer & w3:*"]
 SEARCHES = [
     *(f"SELECT id, ts_rank(words, '{query}') FROM notes WHERE words @@ '{query}'" for query in WORDS),
+    """SELECT id, ts_rank(words, 'jam', 1), ts_rank(words, 'printer | w7'), ts_rank_cd(words, 'jam & printer', 4), ts_rank_cd(words, 'jam', 8), words
+        FROM notes WHERE words @@ 'jam' OR tenant = 1""",
+    "SELECT a.id, b.words @@ '!jam', ts_rank(b.words, 'jam') FROM notes a LEFT JOIN notes b ON b.id = a.id + 1 AND NOT b.words @@ 'w7' WHERE a.id < 9",
     "SELECT id FROM notes, websearch_to_tsquery('english', 'printers -w1') AS wanted WHERE to_tsvector('english', body) @@ wanted",
     "SELECT tenant, count(*) FROM notes WHERE to_tsvector('english', body) @@ plainto_tsquery('toner') AND id > 50 GROUP BY 1",
     *(f"SELECT id FROM notes WHERE {condition}" for condition in [
@@ -39,6 +42,15 @@ NEAREST = [
     "SELECT id FROM notes ORDER BY place <=> '[1,1,1]' LIMIT 5",
     "SELECT id FROM notes WHERE id IN (22, 23, 24) ORDER BY place <-> '[1,1,1]' LIMIT 5",
 ]
+REFUSED = {
+    "CREATE INDEX ON notes USING gin (body)": "a text with gin_trgm_ops",
+    "CREATE INDEX ON places USING hnsw (place vector_l2_ops)": "has no key",
+    "INSERT INTO notes (id, place) VALUES (0, '[1,2]')": "expected 3 dimensions, not 2",
+    "ALTER TABLE notes ALTER place TYPE vector(4)": "may not fit",
+    "ALTER TABLE notes ALTER body TYPE tsvector": "may not fit",
+    "SELECT ts_rank(body, 'jam') FROM notes": "needs a tsvector",
+    "SET hnsw.ef_search = 0": "from 1 to 1000",
+}
 CHANGES = [
     ["UPDATE notes SET body = 'new printer w7', words = 'jam:1A printer:3', tags = '{t1,u2}', place = ARRAY[0, 1, id / 500.0] WHERE id % 70 = 2",
      "DELETE FROM notes WHERE id % 31 = 6"],
@@ -65,15 +77,16 @@ def test_answers_are_equal_after_changes_a_migration_an_erasure_and_a_kill():
             wait_for_indexes(app)
 
 
-def test_an_index_reads_few_rows_and_a_dump_names_it():
+def test_an_index_reads_few_rows_and_mistakes_are_refused():
     with indexed() as app:
         plan = explained(app, "ANALYZE SELECT id FROM notes, to_tsquery('jam & w7') wanted WHERE words @@ wanted")
         assert "Search index on notes (words)" in plan and "rows_from_chunks=3," in plan and "Join" not in plan, plan
 
         [(definition,)] = app.sql("SELECT indexdef FROM pg_indexes WHERE indexdef LIKE '%trgm%'")
         assert definition.endswith("USING gin (body gin_trgm_ops)")
-        assert "a text with gin_trgm_ops" in str(app.refusal("CREATE INDEX ON notes USING gin (body)"))
-        assert "expected 3 dimensions, not 2" in str(app.refusal("INSERT INTO notes (id, place) VALUES (0, '[1,2]')"))
+        app.sql("CREATE MATERIALIZED VIEW places AS SELECT a.place FROM notes a JOIN notes b ON a.id = b.tenant")
+        for statement, message in REFUSED.items():
+            assert message in str(app.refusal(statement)), statement
 
 
 def test_a_user_under_a_policy_searches_exactly_and_finds_only_own_rows():

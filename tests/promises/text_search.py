@@ -17,7 +17,7 @@ TICKETS = """CREATE EXTENSION pg_trgm; CREATE EXTENSION unaccent;
 VALUES = [
     "words, length(words), strip(words), tsvector_to_array(words), ts_delete(words, 'jam'), ts_filter(words, '{a}'), words || 'z:1', words = 'b a'",
     "to_tsvector(language::regconfig, title), to_tsvector(title), setweight(words, 'B', '{jam}'), array_to_tsvector(ARRAY['b', 'a'])",
-    "words @@ 'jam', 'jam:A' @@ words, words @@ to_tsquery('paper <-> jam:*'), words @@ !! plainto_tsquery('toners'), body @@ to_tsquery('jams')",
+    "words @@ 'jam', 'jam:A' @@ words, words @@ to_tsquery('paper <-> jam:*'), words @@ !! plainto_tsquery('toners'), body @@ to_tsquery('jams'), body @@ 'jams'",
     "coalesce(words, '') @@ ((to_tsquery('paper') || to_tsquery('toner')) && (to_tsquery('tray') || 'x'))",
     "phraseto_tsquery('english', title) <-> 'b', tsquery_phrase('a', 'b', 3), numnode(plainto_tsquery(body)), tsquery 'a&!b', 'b:2 a'::tsvector",
     "ts_rank(words, 'jam'), ts_rank('{0.1, 0.2, 0.3, 0.5}', words, 'jam & printer', 1), ts_rank_cd(ARRAY[0, 0.5, 0.5, 1], words, 'jam | toner')",

@@ -47,6 +47,7 @@ mod times;
 mod uuids;
 mod varchar;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
@@ -84,8 +85,15 @@ pub(crate) fn assign(
     let is_catalog =
         |node: &LogicalPlan| matches!(node, LogicalPlan::TableScan(scan) if scan.table_name.table().starts_with("pg_"));
     let is_strict = matches!(destination, Destination::Client) && !has_node(&plan, is_catalog);
-    let has_newer_stems = has_node(&plan, captured_types::scans_newer_stems);
-    let mut typing = Typing { is_strict, has_newer_stems, time_zone: time_zone.to_owned(), ..Typing::default() };
+    let new_typing = || Typing { is_strict, time_zone: time_zone.to_owned(), ..Typing::default() };
+
+    // Only a typed plan tells whether such a column is searched.
+    let has_newer_stems = has_node(&plan, captured_types::scans_newer_stems) && {
+        let mut trial = new_typing();
+        _ = trial.plan(plan.clone());
+        trial.searches_newer_stems.get()
+    };
+    let mut typing = Typing { has_newer_stems, ..new_typing() };
     collation::apply(typing.plan(plan)?, destination, names)
 }
 
@@ -105,8 +113,10 @@ struct Typing {
     /// Whether [`refusals`] apply. A materialized view is checked as a query when it is created, so that a new refusal does
     /// not stop an existing one. The catalog is exempt, because it represents types such as `regproc` as text.
     is_strict: bool,
-    /// Whether an input has a `tsvector` with the stems of PostgreSQL 18. The whole statement then uses these.
+    /// Whether the whole statement uses the stems of PostgreSQL 18, because it searches a `tsvector` that has them.
     has_newer_stems: bool,
+    /// Set when a function gets such a `tsvector`.
+    searches_newer_stems: Cell<bool>,
     /// The time zone of the session or the view.
     time_zone: String,
     widened: Vec<String>,

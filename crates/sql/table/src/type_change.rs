@@ -10,7 +10,7 @@
 use datafusion::arrow::datatypes::DataType;
 use daybook_format::Shape;
 use daybook_text::SqlError;
-use daybook_value::NUMERIC;
+use daybook_value::{Comparison, NUMERIC};
 
 use crate::definition::{Column, ColumnOrigin, Format, TableDefinition};
 use crate::record_encoder::shape_of_column;
@@ -35,6 +35,11 @@ impl TypeChange {
         if (old.is_padded() || new.is_padded()) && (old.is_padded(), old.modifier) != (new.is_padded(), new.modifier) {
             let message =
                 format!("cannot change the type of column \"{}\", because its padding would change", old.name);
+            return Err(SqlError::unsupported(message).with_hint(REPLACE_COLUMN));
+        }
+        let is_other = new.comparison != old.comparison || new.modifier.is_some_and(|own| Some(own) != old.modifier);
+        if is_other && matches!(new.comparison, Some(Comparison::Typed(_))) {
+            let message = format!("cannot change the type of column \"{}\", because its values may not fit", old.name);
             return Err(SqlError::unsupported(message).with_hint(REPLACE_COLUMN));
         }
         if old.has_type_of(new) {

@@ -123,6 +123,14 @@ impl Typing {
             return self.operator(symbol, both, schema).map(Some);
         }
 
+        if let ("jsonb_path_match", [text, words, ..]) = (call.name(), &call.args[..])
+            && !is_open(text)
+            && Type::of_expr(text, schema) == Type::Text
+        {
+            let query = self.call("plainto_tsquery", vec![words.clone()], schema)?;
+            return self.operator("@@", vec![text.clone(), query], schema).map(Some);
+        }
+
         // A call that fits no signature yet is converted or refused later.
         let Ok(Some((wanted, result))) = parameter_types(call, schema) else { return Ok(None) };
         if !wanted.iter().chain([&result]).any(|kind| matches!(kind, Type::Captured(_))) {
@@ -162,6 +170,9 @@ impl Typing {
     /// Chooses the signature of `call`, converts the arguments to it, records the choice (`bind`), and annotates the
     /// result. Fails if an argument has an annotated type that the parameter does not accept.
     fn resolve_overload(&self, mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
+        if call.args.iter().any(|value| captured_type(value, schema) == Some(CapturedType::NewerTsvector)) {
+            self.searches_newer_stems.set(true);
+        }
         if self.has_newer_stems
             && let Some((parameters, _)) = parameter_types(&call, schema)?
         {
@@ -175,6 +186,11 @@ impl Typing {
             match (wanted, of(value, schema)) {
                 (Type::Captured(_), Some(Comparison::Typed(_))) => {}
                 (_, Some(found)) if !found.is_text() => return Err(refused(&name, &found)),
+                (Type::Captured(kind), _) if kind.is_of_search() && value.any_column_refs() => {
+                    let message = format!("{name} needs a {} instead of a text", kind.name());
+                    let error = SqlError::new(sqlstate::UNDEFINED_FUNCTION, message);
+                    return Err(external(error.with_hint("convert it with to_tsvector or plainto_tsquery")));
+                }
                 (Type::Captured(kind), _) => *value = read_as(&Comparison::Typed(kind), take(value), &self.time_zone),
                 _ => plain(value, schema),
             }
@@ -320,7 +336,9 @@ fn refuse_older_stems(call: &ScalarFunction, schema: &DFSchema) -> Result<()> {
     }
     let message =
         "a statement cannot combine a tsvector that has the stems of PostgreSQL 18 with one that has older stems";
-    Err(external(SqlError::unsupported(message).with_hint("use to_tsvector on the text, or search in two statements")))
+    Err(external(
+        SqlError::unsupported(message).with_hint("search to_tsvector of the text instead of the captured tsvector"),
+    ))
 }
 
 /// Refuses `expr` if it would read an operand as text although that has another type.

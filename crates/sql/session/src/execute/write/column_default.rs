@@ -112,7 +112,7 @@ pub(super) async fn default_value(
     } else {
         let query = Query::new(QueryStatement::of(query_of(default, table)?));
         let row = collect_part(session, &query, &[], 1).await?;
-        super::rows::for_column(row.column(0), row.schema_ref().field(0), column)
+        super::rows::for_column(row.column(0), row.schema_ref().field(0), column)?
     };
     Ok(assign(&value, column, Zone::named(session.settings.time_zone()))?)
 }

@@ -34,8 +34,9 @@ use daybook_statement::write::{ConflictAction, Write};
 use daybook_table::write::{Encoded, KeySet, RowError, assign, assigned_text};
 use daybook_table::{Column, RecordEncoder};
 use daybook_text::is_temporary;
+use daybook_text::sqlstate;
 use daybook_types::TimestampMs;
-use daybook_value::{Comparison, Zone};
+use daybook_value::{CapturedType, Comparison, Zone};
 use futures::TryStreamExt;
 
 use super::begin::write_snapshot;
@@ -208,7 +209,7 @@ pub(super) async fn insert_result(
         let value = |(index, at): (&usize, &usize)| {
             for_column(batch.column(*index), schema.field(*index), &run.plan.table.definition.columns[*at])
         };
-        let values = Vec::from_iter(value_indexes.iter().zip(&columns).map(value));
+        let values = value_indexes.iter().zip(&columns).map(value).collect::<Result<Vec<_>, _>>()?;
         insert_columns(session, run, &columns, &values, batch.num_rows()).await?;
     }
     Ok(())
@@ -258,7 +259,7 @@ async fn insert_values(
                 Operand::Parameter(index) => run.parameter(*index, 1)?,
                 Operand::Computed(index) => {
                     let (value, field) = &computed[*index];
-                    for_column(value, field, &plan.table.definition.columns[*at])
+                    for_column(value, field, &plan.table.definition.columns[*at])?
                 }
             };
             texts.extend(&assigned_text(&value, &plan.table.definition.columns[*at], run.zone)?);
@@ -312,18 +313,28 @@ pub(super) async fn default_values(
         ColumnDefault::Query(query) => {
             run.scope.set(|written| written.defaults = count);
             let rows = collect_part(session, query, &[], count).await?;
-            Ok(for_column(rows.column(0), rows.schema_ref().field(0), &run.plan.table.definition.columns[at]))
+            for_column(rows.column(0), rows.schema_ref().field(0), &run.plan.table.definition.columns[at])
         }
     }
 }
 
 /// The `values` of the column `from` of a result, for `column`. A `char(n)` loses its padding unless `column` is one too.
-pub(super) fn for_column(values: &ArrayRef, from: &Field, column: &Column) -> ArrayRef {
+pub(super) fn for_column(values: &ArrayRef, from: &Field, column: &Column) -> Result<ArrayRef, SqlError> {
+    if let (Some(given), Some(Comparison::Typed(own))) = (CapturedType::of_field(from), &column.comparison)
+        && given != *own
+        && given.is_tsvector()
+        && own.is_tsvector()
+    {
+        let message = format!("column \"{}\" has the stems of another release of PostgreSQL", column.name);
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
+            .with_hint("store to_tsvector of the text, in a statement that searches no captured tsvector"));
+    }
+
     let is_trimmed = is_char_field(from) && column.comparison != Some(Comparison::Char);
-    match values.as_string_opt::<i32>().filter(|_| is_trimmed) {
+    Ok(match values.as_string_opt::<i32>().filter(|_| is_trimmed) {
         Some(texts) => Arc::new(StringArray::from_iter(texts.iter().map(|text| Some(text?.trim_end_matches(' '))))),
         None => Arc::clone(values),
-    }
+    })
 }
 
 /// Steps 2 to 5 of an insert. `records` are the encoded `rows`.
@@ -441,7 +452,7 @@ async fn change_rows(
                 Operand::Constant(text) => repeated(text.as_deref(), count),
                 Operand::Parameter(index) => run.parameter(*index, count)?,
                 Operand::Computed(index) => {
-                    for_column(batch.column(*index), schema.field(*index), &table.definition.columns[*at])
+                    for_column(batch.column(*index), schema.field(*index), &table.definition.columns[*at])?
                 }
             };
             values[*at] = assign(&assigned, &table.definition.columns[*at], run.zone)?;

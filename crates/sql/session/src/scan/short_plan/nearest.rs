@@ -29,9 +29,6 @@ const FOUND_ROWS_MAX: usize = 1024;
 /// With more rows outside the cache, or more rows to compare, a parallel scan is faster.
 const UNCACHED_ROWS_MAX: usize = 1024;
 const COMPARED_BYTES_MAX: usize = 512 << 20;
-/// The default and the maximum of pgvector's setting `hnsw.ef_search`.
-const BREADTH: usize = 40;
-const BREADTH_MAX: usize = 1000;
 
 #[derive(Debug)]
 pub(super) struct NearestRows {
@@ -129,7 +126,7 @@ impl NearestRows {
             query: &query,
             count,
             filters: &Vec::from_iter(self.filters.iter().filter_map(|filter| with_values(filter, run))),
-            graph: graph.map(|graph| (graph, breadth.unwrap_or(BREADTH).min(BREADTH_MAX))),
+            graph: graph.zip(breadth),
             columns: &view.key()?,
         };
         // After an error, the physical plan reports it if it concerns a row that the query needs.

@@ -188,11 +188,14 @@ impl Draft {
     /// must check the rows.
     pub fn create_index(&mut self, relation: &str, name: &str, index: &IndexDefinition) -> Result<(), DraftError> {
         let table = Some(self.get(relation)?).filter(|found| found.is_stored_table());
-        let (old, schema) = match table {
-            Some(table) => (Arc::clone(&table), Arc::clone(table.relation()?.schema())),
+        let (old, schema, has_key) = match table {
+            Some(table) => {
+                (Arc::clone(&table), Arc::clone(table.relation()?.schema()), !table.table()?.primary_key.is_empty())
+            }
             None => {
                 let view = self.prepare_kind(relation, DefinitionKind::MaterializedView)?;
-                (view, Arc::clone(&self.planner().shape_of(relation, false)?.schema))
+                let shape = self.planner().shape_of(relation, false)?;
+                (view, Arc::clone(&shape.schema), shape.key.is_some())
             }
         };
 
@@ -208,7 +211,10 @@ impl Draft {
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message).into());
         }
 
-        PlannedIndex::new(&schema, &index.parts)?;
+        if PlannedIndex::new(&schema, &index.parts)?.has_graph() && !has_key {
+            let error = SqlError::unsupported(format!("{kind} \"{relation}\" has no key, which an hnsw index needs"));
+            return Err(error.with_hint("index a table with a primary key, and join it in the query").into());
+        }
         self.set_index(&old, name, Some(index))
     }
 

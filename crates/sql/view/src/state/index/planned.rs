@@ -40,6 +40,10 @@ impl PlannedIndex {
         if indexes.is_empty() { Err(not_searchable(first)) } else { Ok(Self::Search(indexes)) }
     }
 
+    pub fn has_graph(&self) -> bool {
+        matches!(self, Self::Search(parts) if parts.iter().any(|part| matches!(part.kind, IndexedAs::Graph(_))))
+    }
+
     /// Like [`Self::new`], for an index that was defined before a migration.
     pub fn of_index(schema: &SchemaRef, index: &IndexDefinition) -> Result<Self, SqlError> {
         Self::new(schema, present_parts(index)?)
@@ -100,5 +104,6 @@ fn term_kind(class: Option<&str>, field: &Field) -> Option<TermKind> {
 }
 
 fn not_searchable(part: &IndexPart) -> SqlError {
-    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("this method of an index does not accept {part}")).with_hint(HINT)
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("{part} has no operator class for this kind of index"))
+        .with_hint(HINT)
 }
