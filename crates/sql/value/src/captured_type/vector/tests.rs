@@ -1,18 +1,20 @@
-use proptest::prelude::*;
-
 use super::*;
 
-proptest! {
-    #[test]
-    fn elements_are_those_of_the_general_parser(texts in prop::collection::vec("-?[0-9]{1,2}(\\.[0-9]{0,17})?(e-[0-9])?", 1..9)) {
-        let bits = Vec::from_iter(texts.iter().map(|text| text.parse::<f32>().unwrap().to_bits()));
+#[test]
+fn elements_are_those_of_the_general_parser() {
+    for seed in 1..20_000_u64 {
+        let digits = format!("{:020}", seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let decimal = format!("{}.{}", seed % 12, &digits[2..2 + seed as usize % 18]);
+        let texts = [format!("-{decimal}"), format!("{decimal}e-3"), decimal];
+
+        let bits = texts.each_ref().map(|text| text.parse::<f32>().unwrap().to_bits());
         let vector = Vector::parse(&format!("[{}]", texts.join(","))).unwrap();
-        prop_assert_eq!(Vec::from_iter(vector.0.iter().map(|element| element.to_bits())), bits);
+        assert_eq!(Vec::from_iter(vector.0.iter().map(|element| element.to_bits())), bits, "{texts:?}");
 
         let mut binary = BytesMut::new();
-        prop_assert!(vector.write_binary(&mut binary));
-        prop_assert_eq!(Vector::of_binary(&binary).unwrap().0, vector.0);
-        prop_assert!(Vector::of_binary(&binary[..binary.len() - 1]).is_none());
+        assert!(vector.write_binary(&mut binary));
+        assert_eq!(Vector::of_binary(&binary).unwrap().0, vector.0);
+        assert!(Vector::of_binary(&binary[..binary.len() - 1]).is_none());
     }
 }
 
