@@ -96,11 +96,11 @@ def indexes(world, seed):
 
 @reader(seed=SEEDS)
 def searches(world, seed):
-    """Searches for the words of a label."""
+    """Searches for any of three labels."""
     require(not world.is_before_upgrade)
-    label = random.Random(seed).choice(statements.LABELS)
+    label = " or ".join(random.Random(seed).sample(statements.LABELS, 3))
     for table in SEARCHED:
-        words, wanted = f"to_tsvector('english', {{{table}.label}})", "plainto_tsquery('english', %s)"
+        words, wanted = f"to_tsvector('english', {{{table}.label}})", "websearch_to_tsquery('english', %s)"
         query = f"SELECT {{{table}.id}}, ts_rank({words}, {wanted}) FROM {{{table}}} WHERE {words} @@ {wanted}"
         expect_same(world, f"a search for words in {table}", query, [label, label])
         world.reached["a search with an index"] += "Search index" in str(world.in_daybook(f"EXPLAIN {query}", [label, label]))
