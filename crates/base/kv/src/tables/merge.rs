@@ -7,7 +7,7 @@
 //! about a third of their content has been removed.
 //!
 //! A merge has its own thread, which ends with it. While a large merge is running, the runs that were written after its
-//! start can be merged with each other.
+//! start can be merged with each other. Large commits often follow each other, so a merge of few runs first waits for more.
 //!
 //! Invariants:
 //! - The inputs of a merge are adjacent, and its output takes their place. No run is the input of two merges.
@@ -38,6 +38,8 @@ const REMOVED_BYTES_MIN: u64 = 256 * 1024;
 const SPARE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// After this many entries, a merge checks whether it should stop.
 const ENTRIES_PER_CHECK: usize = 256;
+/// How long a merge of fewer than `INPUTS_MIN` runs waits for more.
+const INPUTS_WAIT_MAX: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 1000 });
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The merges of one directory.
@@ -76,6 +78,7 @@ impl Merges {
 
 /// Starts a merge in the background, if one is due. If it fails, the runs are unchanged, and a later commit tries again.
 pub(super) fn start_if_due(directory: &Arc<Directory>, writer: &mut Writer) {
+    directory.merge_ended.notify_all();
     let merges = &mut writer.merges;
     if merges.is_stopping || merges.failed.is_some_and(|failed| failed.elapsed() < RETRY_PAUSE) {
         return;
@@ -89,6 +92,7 @@ pub(super) fn start_if_due(directory: &Arc<Directory>, writer: &mut Writer) {
     let merge = merges.register(runs, first);
     let directory = Arc::clone(directory);
     let work = move || {
+        let merge = merge.with_next_runs(&directory);
         if let Err(error) = merge.run(&directory, &|| true)
             && !merge.is_cancelled.load(Ordering::Relaxed)
         {
@@ -105,6 +109,7 @@ pub(super) fn start_if_due(directory: &Arc<Directory>, writer: &mut Writer) {
 pub(super) fn stop_all(directory: &Directory, writer: &mut MutexGuard<Writer>) {
     writer.merges.is_stopping = true;
     writer.merges.running.iter().for_each(|merge| merge.is_cancelled.store(true, Ordering::Relaxed));
+    directory.merge_ended.notify_all();
     while writer.merges.is_running() {
         directory.merge_ended.wait(writer);
     }
@@ -190,6 +195,25 @@ fn removed_bytes(runs: &[Arc<Run>]) -> u64 {
 }
 
 impl Merge {
+    /// If the store has few runs, waits for further ones. Returns the merge that takes the place of this one.
+    fn with_next_runs(self: Arc<Self>, directory: &Directory) -> Arc<Self> {
+        let is_cancelled = || self.is_cancelled.load(Ordering::Relaxed);
+        let mut writer = directory.writer.lock();
+        let waits = |_: &mut Writer| !is_cancelled() && directory.current().runs.len() < INPUTS_MIN;
+        directory.merge_ended.wait_while_for(&mut writer, waits, INPUTS_WAIT_MAX);
+
+        let runs = &directory.current().runs;
+        if is_cancelled()
+            || !self.includes_oldest
+            || writer.merges.running.len() > 1
+            || !has_space(directory, runs, true)
+        {
+            return self;
+        }
+        writer.merges.running.clear();
+        writer.merges.register(runs, 0)
+    }
+
     /// Does the merge, ends its registration, and starts the next one.
     fn run(self: &Arc<Self>, directory: &Arc<Directory>, should_continue: &dyn Fn() -> bool) -> lsm_tree::Result<()> {
         let should_continue = || !self.is_cancelled.load(Ordering::Relaxed) && should_continue();
@@ -204,7 +228,6 @@ impl Merge {
             writer.merges.failed = Some(Instant::now());
         }
         start_if_due(directory, &mut writer);
-        directory.merge_ended.notify_all();
         result
     }
 
