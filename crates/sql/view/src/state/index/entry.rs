@@ -17,7 +17,7 @@ use crate::store::difference::hash_of;
 use crate::store::row_codec::{RowCodec, storage_key_of};
 
 /// A longer row is not copied.
-const COPIED_BYTES_MAX: usize = 256;
+const COPIED_BYTES_MAX: usize = 1024;
 /// No row is copied if the whole relation would need more memory than this. Its copies would take gigabytes of disk,
 /// and each merge of its files would write them again.
 const COPIED_RELATION_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
