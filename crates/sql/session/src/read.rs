@@ -307,7 +307,7 @@ impl Reader<'_> {
             true => skip_errors::rewrite(bound, context, self.at.notices.clone())?,
             false if !self.settings.fast_path() => Box::pin(with_index_joins(bound, context)).await?,
             false => {
-                let plan = Box::pin(with_short_parts(bound, context, reading)).await?;
+                let plan = Box::pin(with_short_parts(bound, &refusal, context, reading)).await?;
                 Box::pin(with_index_joins(plan, context)).await?
             }
         };

@@ -12,11 +12,12 @@ use datafusion::logical_expr::{LogicalPlan, TableScan};
 use daybook_query::{QueryContext, SqlError, to_sql_error, transform_plan};
 
 use crate::read::index_join::in_memory;
-use crate::scan::short_plan::{Reading, ShortPlan};
+use crate::scan::short_plan::{Reading, Refusal, ShortPlan};
 
-/// `plan` must have the values of its parameters.
+/// `plan` must have the values of its parameters. Its own short plan has ended with `refusal`.
 pub(crate) async fn with_short_parts(
     plan: LogicalPlan,
+    refusal: &Refusal,
     context: &QueryContext,
     reading: Reading<'_>,
 ) -> Result<LogicalPlan, SqlError> {
@@ -27,13 +28,19 @@ pub(crate) async fn with_short_parts(
     });
     found.map_err(to_sql_error)?;
 
+    // A part that is the whole query has had too many rows already.
+    let mut whole = &plan;
+    while let LogicalPlan::Projection(projection) = whole {
+        whole = &projection.input;
+    }
+    let mut done = Vec::from_iter(sorted_scan(whole).filter(|_| matches!(refusal, Refusal::TooManyRows)).cloned());
+
     // A larger part comes first, and the parts within it are then not needed.
     let mut plan = plan;
-    let mut replaced = Vec::<TableScan>::new();
     for part in parts {
         let Some(scan) = sorted_scan(&part) else { continue };
         let is_same_mention = |other: &TableScan| Arc::ptr_eq(&other.source, &scan.source);
-        if replaced.iter().any(is_same_mention) {
+        if done.iter().any(is_same_mention) {
             continue;
         }
         let Some(rows) = short_rows(&part, context, reading).await else { continue };
@@ -44,7 +51,7 @@ pub(crate) async fn with_short_parts(
             Ok(if is_part { Transformed::yes(rows.clone()) } else { Transformed::no(node) })
         });
         plan = changed.map_err(to_sql_error)?.data;
-        replaced.push(scan.clone());
+        done.push(scan.clone());
     }
     Ok(plan)
 }

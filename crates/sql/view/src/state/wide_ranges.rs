@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 const RANGES_MAX: usize = 256;
 /// Fewer entries are counted quickly.
-const ENTRIES_MIN: usize = 1024;
+const ENTRIES_MIN: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct WideRanges {
