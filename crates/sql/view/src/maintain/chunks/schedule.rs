@@ -29,10 +29,19 @@ use crate::state::chunks::range_chunks::ChunksById;
 
 /// A load adds at least this fraction of a full chunk. A smaller table is scanned quickly without chunks.
 const LOAD_CHUNK_DIVISOR: usize = 2;
+/// Or it adds rows of this size together.
+const LOAD_BYTES_MIN: u64 = 16 << 20;
 /// Rows of this size together are worth a chunk, however few they are.
 const CHUNK_BYTES_MIN: u64 = 4 << 20;
 /// So are this many rows with a search index. Each takes as long to search as a hundred others to scan.
 const INDEXED_ROWS_MIN: usize = 32;
+
+/// The stored rows of a relation.
+#[derive(Default)]
+struct Size {
+    rows: u64,
+    bytes: u64,
+}
 
 impl RelationChunks {
     /// Gives up chunks until the logs fit into `bytes_max`, and requests the work that does not wait for a scan. The
@@ -70,13 +79,17 @@ impl RelationChunks {
             return;
         }
 
+        let size = Size::of(shared);
+        let added_min = options.chunk_rows.div_ceil(LOAD_CHUNK_DIVISOR);
+        let added_min = size.rows_in(LOAD_BYTES_MIN).map_or(added_min, |rows| rows.clamp(1, added_min));
+
         let mut ranges = self.ranges.lock();
         let rows = ranges.rows();
-        let has_begun = ranges.load.has_begun(rows, options.chunk_rows.div_ceil(LOAD_CHUNK_DIVISOR));
+        let has_begun = ranges.load.has_begun(rows, added_min);
         drop(ranges);
 
         if has_begun && let Some(set) = self.cache_files(shared) {
-            self.ranges.lock().load.observe(rows, Instant::now());
+            self.ranges.lock().load.observe(rows, size.bytes, Instant::now());
             self.request(shared, &set);
         }
     }
@@ -125,9 +138,8 @@ impl RelationChunks {
 
     /// The fewest rows for which a range gets a base. The caller must hold no lock.
     pub(super) fn rows_min(&self, shared: &StoredRelation, set: &ChunkSet) -> usize {
-        let size = shared.states.recent().map(|published| (published.result.count(), published.result.total_bytes()));
-        let by_size = size.and_then(|(rows, bytes)| CHUNK_BYTES_MIN.saturating_mul(rows).checked_div(bytes));
-        let by_size = by_size.filter(|_| self.ranges.lock().indexes.is_empty()).map_or(0, |rows| rows as usize);
+        let by_size = Size::of(shared).rows_in(CHUNK_BYTES_MIN);
+        let by_size = by_size.filter(|_| self.ranges.lock().indexes.is_empty()).unwrap_or(0);
         by_size.max(INDEXED_ROWS_MIN).min(set.rows_min())
     }
 
@@ -170,6 +182,18 @@ impl RelationChunks {
 
         let version = Bytes::copy_from_slice(&shared.links().origin.0.to_be_bytes());
         self.cache.set(&SetIdentity { relation, version, topics, erased_to }, &self.schema)
+    }
+}
+
+impl Size {
+    fn of(shared: &StoredRelation) -> Self {
+        let state = shared.states.recent();
+        state.map(|state| Self { rows: state.result.count(), bytes: state.result.total_bytes() }).unwrap_or_default()
+    }
+
+    /// How many average rows have these `bytes`. `None` without rows.
+    fn rows_in(&self, bytes: u64) -> Option<usize> {
+        bytes.saturating_mul(self.rows).checked_div(self.bytes).map(|rows| rows as usize)
     }
 }
 

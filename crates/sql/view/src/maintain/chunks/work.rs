@@ -67,6 +67,7 @@ impl RelationChunks {
         let has_indexes = !ranges.indexes.is_empty();
         let rows = ranges.rows();
         let load = ranges.load.state(rows, Instant::now());
+        let pause_left = ranges.load.pause_left(Instant::now());
         // The end of a load counts as a scan, so that the new rows get chunks before the first query.
         if load == LoadState::Ended {
             ranges.note_scan();
@@ -86,7 +87,7 @@ impl RelationChunks {
         delete_others(set, &used)?;
 
         let Some((task, index, chunks)) = next else {
-            return Ok(if load == LoadState::Running { WorkStatus::After(STEP_PAUSE) } else { WorkStatus::Done });
+            return Ok(pause_left.map_or(WorkStatus::Done, |left| WorkStatus::After(left.min(STEP_PAUSE))));
         };
         let progress = match (task, &chunks) {
             (Task::WriteBase | Task::WriteLoaded, _) => self.write_base(shared, set, index, task),

@@ -8,8 +8,10 @@
 
 use std::time::{Duration, Instant};
 
-/// How long the growth of a table is observed.
-const PAUSE: Duration = Duration::from_secs(3);
+/// How long the growth of a table is observed. The smaller the table, the less work is lost if its load continues after all.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+const BYTES_PER_PAUSE_MS: u64 = 128 << 10;
 /// A load adds at least this fraction of the earlier rows. A table that grows steadily is therefore written only a few times.
 const LOAD_DIVISOR: usize = 4;
 /// A load has ended if the table grows by less than this fraction during a pause.
@@ -20,6 +22,7 @@ pub(crate) struct Load {
     rows_before: usize,
     /// While a load is observed: when the current pause has begun, and the rows at that time.
     pause: Option<(Instant, usize)>,
+    pause_length: Duration,
     /// Whether a load is observed that has changed only the last range.
     is_ascending: bool,
     /// Whether a load has ended, and still lacks chunks.
@@ -38,7 +41,7 @@ pub(crate) enum LoadState {
 
 impl Load {
     pub fn new(rows: usize) -> Self {
-        Self { rows_before: rows, pause: None, is_ascending: false, is_filling: false }
+        Self { rows_before: rows, pause: None, pause_length: PAUSE_MAX, is_ascending: false, is_filling: false }
     }
 
     /// Whether the table, which has `rows` rows now, has gained many. They must be at least `added_min`.
@@ -47,10 +50,16 @@ impl Load {
         rows - self.rows_before >= added_min.max(self.rows_before / LOAD_DIVISOR)
     }
 
-    /// Begins a period of [`PAUSE`], after which [`Self::state`] checks whether the table has still grown.
-    pub fn observe(&mut self, rows: usize, now: Instant) {
+    /// Begins a pause, after which [`Self::state`] checks whether the table has still grown. It has `bytes` now.
+    pub fn observe(&mut self, rows: usize, bytes: u64, now: Instant) {
         let is_ascending = self.is_ascending || self.pause.is_none();
-        *self = Self { is_ascending, pause: Some((now, rows)), ..Self::new(rows) };
+        let pause_length = Duration::from_millis(bytes / BYTES_PER_PAUSE_MS).clamp(PAUSE_MIN, PAUSE_MAX);
+        *self = Self { is_ascending, pause: Some((now, rows)), pause_length, ..Self::new(rows) };
+    }
+
+    /// The time until the current pause ends.
+    pub fn pause_left(&self, now: Instant) -> Option<Duration> {
+        self.pause.map(|(began, _)| (began + self.pause_length).saturating_duration_since(now))
     }
 
     pub fn is_running(&self) -> bool {
@@ -75,10 +84,12 @@ impl Load {
         let Some((began, earlier_rows)) = self.pause else {
             return if self.is_filling { LoadState::Filling } else { LoadState::None };
         };
-        if now < began + PAUSE {
+        if now < began + self.pause_length {
             LoadState::Running
         } else if rows > earlier_rows + earlier_rows / ENDED_DIVISOR {
-            self.observe(rows, now);
+            self.rows_before = rows;
+            self.pause = Some((now, rows));
+            self.pause_length = (2 * self.pause_length).min(PAUSE_MAX);
             LoadState::Running
         } else {
             *self = Self { is_filling: true, ..Self::new(rows) };

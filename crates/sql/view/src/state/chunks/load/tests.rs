@@ -10,29 +10,29 @@ fn a_load_ends_when_the_table_has_almost_stopped_growing() {
     assert!(!load.has_begun(99, 100));
     assert!(load.has_begun(100, 100));
 
-    load.observe(100, start);
+    load.observe(100, u64::MAX, start);
     assert_eq!(load.state(100, start), LoadState::Running);
-    assert_eq!(load.state(1000, start + PAUSE), LoadState::Running);
-    assert_eq!(load.state(1001, start + 2 * PAUSE), LoadState::Ended);
-    assert_eq!(load.state(1001, start + 3 * PAUSE), LoadState::Filling);
+    assert_eq!(load.state(1000, start + PAUSE_MAX), LoadState::Running);
+    assert_eq!(load.state(1001, start + 2 * PAUSE_MAX), LoadState::Ended);
+    assert_eq!(load.state(1001, start + 3 * PAUSE_MAX), LoadState::Filling);
     load.finish();
-    assert_eq!(load.state(1001, start + 3 * PAUSE), LoadState::None);
+    assert_eq!(load.state(1001, start + 3 * PAUSE_MAX), LoadState::None);
 }
 
 #[test]
 fn postponed_chunks_wait_for_the_end_of_their_load() {
     let start = Instant::now();
     let mut load = Load::new(0);
-    load.observe(100, start);
-    assert_eq!(load.state(1000, start + PAUSE), LoadState::Running);
+    load.observe(100, u64::MAX, start);
+    assert_eq!(load.state(1000, start + PAUSE_MAX), LoadState::Running);
     assert!(load.is_ascending());
 
     load.postpone();
-    assert_eq!(load.state(2000, start + 2 * PAUSE), LoadState::Running);
+    assert_eq!(load.state(2000, start + 2 * PAUSE_MAX), LoadState::Running);
     assert!(!load.is_ascending());
 
-    assert_eq!(load.state(2000, start + 3 * PAUSE), LoadState::Ended);
-    load.observe(3000, start + 4 * PAUSE);
+    assert_eq!(load.state(2000, start + 3 * PAUSE_MAX), LoadState::Ended);
+    load.observe(3000, u64::MAX, start + 4 * PAUSE_MAX);
     assert!(load.is_ascending());
 }
 
@@ -44,4 +44,14 @@ fn a_large_table_needs_a_large_load_unless_it_was_emptied() {
 
     assert!(!load.has_begun(0, 100));
     assert!(load.has_begun(100, 100));
+}
+
+#[test]
+fn the_load_of_a_small_table_ends_sooner_unless_it_continues() {
+    let start = Instant::now();
+    let mut load = Load::new(0);
+    load.observe(100, 1, start);
+    assert_eq!(load.state(200, start + PAUSE_MIN), LoadState::Running);
+    assert_eq!(load.state(200, start + 2 * PAUSE_MIN), LoadState::Running);
+    assert_eq!(load.state(200, start + 3 * PAUSE_MIN), LoadState::Ended);
 }
