@@ -49,6 +49,14 @@ impl<'a> Point<'a> {
         self.elements.len()
     }
 
+    /// Loads the elements into the cache of the processor.
+    #[inline]
+    pub(crate) fn touch(self) {
+        const CACHE_LINE_BYTES: usize = 64;
+        let bytes = self.elements.as_flattened().iter().step_by(CACHE_LINE_BYTES);
+        std::hint::black_box(bytes.fold(0, |all, byte| all | byte));
+    }
+
     fn check(self, other: Self) -> Result<()> {
         if self.dimensions() == other.dimensions() {
             return Ok(());

@@ -35,7 +35,7 @@ use daybook_text::{SqlError, sqlstate};
 
 pub use configuration::{Configuration, LexemeCache, NEWER_STEMS};
 pub use distance::{Metric, Point};
-pub use graph::Graph;
+pub use graph::{Graph, GraphSearch};
 pub use headline::headline;
 pub use query::{Operator, QUERY_PARTS_MAX, Query};
 pub use rank::Ranking;

@@ -1,4 +1,4 @@
-use super::Graph;
+use super::{Graph, GraphSearch};
 use crate::{Metric, Point};
 
 /// Points in 20 clusters, with a number of dimensions that fills no whole register.
@@ -29,7 +29,8 @@ fn a_search_finds_nearly_all_of_the_nearest_wanted_rows() {
     let all = points(620);
     let point = |row: u32| Point::of_bytes(&all[row as usize]);
     let rows = Vec::from_iter(20..620);
-    let graph = Graph::new(Graph::build(&rows, point, Metric::Cosine), point, Metric::Cosine);
+    let graph = |rows| Graph::new(Graph::build(rows, point, Metric::Cosine), point, Metric::Cosine);
+    let graphs = Vec::from_iter(rows.chunks(200).map(graph));
 
     let mut hits = 0;
     for query in (0..20).map(point) {
@@ -37,20 +38,22 @@ fn a_search_finds_nearly_all_of_the_nearest_wanted_rows() {
         let mut exact = Vec::from_iter(rows.iter().copied().filter(|row| is_wanted(*row)));
         exact.sort_by_cached_key(|row| Metric::Cosine.distance(point(*row), query).unwrap().to_bits());
 
-        let found = graph.search(query, 20, &is_wanted);
-        assert!(found.len() == 20 && found.iter().all(|row| is_wanted(*row)));
-        hits += exact[..10].iter().filter(|row| found[..10].contains(row)).count();
+        let mut search = GraphSearch::new(query, 10, 20);
+        let found = Vec::from_iter(graphs.iter().flat_map(|graph| graph.search(&mut search, &is_wanted).unwrap()));
+        assert!((10..30).contains(&found.len()) && found.iter().all(|row| is_wanted(*row)));
+        hits += exact[..10].iter().filter(|row| found.contains(row)).count();
     }
     assert!(hits >= 190, "{hits} of 200");
 }
 
 #[test]
-fn small_graphs_return_all_their_rows() {
+fn a_graph_with_too_few_rows_gives_no_result() {
     let all = points(3);
     let point = |row: u32| Point::of_bytes(&all[row as usize]);
     for count in 0..=3 {
         let rows = Vec::from_iter(0..count);
         let graph = Graph::new(Graph::build(&rows, point, Metric::L2), point, Metric::L2);
-        assert_eq!(graph.search(point(0), 10, &|_| true).len(), rows.len());
+        let found = graph.search(&mut GraphSearch::new(point(0), 2, 10), &|_| true);
+        assert_eq!(found.map(|rows| rows.len()), (count >= 2).then_some(2));
     }
 }

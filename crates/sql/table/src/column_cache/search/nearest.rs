@@ -14,7 +14,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::Expr;
 use daybook_function::{Form, distances, points_of};
 use daybook_query::{ScanValue, Variant, check_interruption};
-use daybook_search::{Graph, Metric, Point};
+use daybook_search::{Graph, GraphSearch, Metric, Point};
 
 use super::SearchIndex;
 use crate::column_cache::chunk::{BATCH_ROWS, Wanted};
@@ -67,6 +67,8 @@ impl Nearest<'_> {
         let read_columns = [self.columns, &[self.column]].concat();
         let mut best = Best::new();
         let mut sources = Vec::new();
+        let query = Point::of_bytes(self.query.value(0));
+        let mut approximate = self.graph.map(|(index, breadth)| (index, GraphSearch::new(query, self.count, breadth)));
         for part in parts {
             check_interruption().map_err(CacheError::of_source)?;
             let chunks = [(part.chunk(), part.selection()?), (part.patch(), part.selection_in_patch()?)];
@@ -74,7 +76,10 @@ impl Nearest<'_> {
                 if condition.may_match(chunk) {
                     let mut rows = RowMask::all(chunk.rows());
                     select(&[&condition], chunk)?.iter().chain(&selection).for_each(|own| rows.keep(own));
-                    self.search_chunk(chunk, &rows, sources.len(), &mut best)?;
+                    if let Some((index, search)) = &mut approximate {
+                        rows = self.search_graph(chunk, &rows, index, search)?.unwrap_or(rows);
+                    }
+                    self.compare_chunk(chunk, &rows, sources.len(), &mut best)?;
                     sources.push(Source::Chunk(chunk));
                 }
             }
@@ -94,8 +99,12 @@ impl Nearest<'_> {
         self.rows_of(best.into_vec(), &sources)
     }
 
-    fn search_chunk(&self, chunk: &Chunk, rows: &RowMask, source: usize, best: &mut Best) -> Result<(), CacheError> {
-        let rows = self.search_graph(chunk, rows)?.unwrap_or_else(|| rows.clone()).bits();
+    fn compare_chunk(&self, chunk: &Chunk, rows: &RowMask, source: usize, best: &mut Best) -> Result<(), CacheError> {
+        if rows.count() == 0 {
+            return Ok(());
+        }
+
+        let rows = rows.bits();
         let all = BooleanBuffer::new_set(if rows.is_none() { chunk.rows() } else { 0 });
         let mut numbers = rows.as_ref().unwrap_or(&all).set_indices_u32();
 
@@ -109,11 +118,16 @@ impl Nearest<'_> {
     }
 
     /// The nearest of `rows` in the graph. `None` if all must be compared.
-    fn search_graph(&self, chunk: &Chunk, rows: &RowMask) -> Result<Option<RowMask>, CacheError> {
-        let Some((index, breadth)) = self.graph else { return Ok(None) };
-        let breadth = breadth.max(self.count);
+    fn search_graph(
+        &self,
+        chunk: &Chunk,
+        rows: &RowMask,
+        index: &SearchIndex,
+        search: &mut GraphSearch<'_>,
+    ) -> Result<Option<RowMask>, CacheError> {
         let wanted = rows.count();
-        let is_worthwhile = wanted * ROWS_PER_WANTED_MAX >= chunk.rows() && wanted >= breadth * ROWS_PER_BREADTH_MIN;
+        let is_worthwhile =
+            wanted * ROWS_PER_WANTED_MAX >= chunk.rows() && wanted >= search.breadth() * ROWS_PER_BREADTH_MIN;
         let Some([(_, extent)]) = chunk.index(index).filter(|_| is_worthwhile).map(|own| &own.blocks[..]) else {
             return Ok(None);
         };
@@ -133,11 +147,11 @@ impl Nearest<'_> {
         let pieces = Vec::from_iter(pieces.iter().map(AsArray::as_binary_view));
         let point = |row: u32| Point::of_bytes(pieces[row as usize / BATCH_ROWS].value(row as usize % BATCH_ROWS));
         let graph = Graph::new(&graph[0].as_primitive::<UInt32Type>().values()[..], point, self.metric);
-        let found = graph.search(Point::of_bytes(self.query.value(0)), breadth, &|row| rows.contains(row as usize));
+        let Some(found) = graph.search(search, &|row| rows.contains(row as usize)) else { return Ok(None) };
 
         let mut nearest = RowMask::none(chunk.rows());
-        found.iter().take(self.count).for_each(|row| nearest.insert(*row as usize));
-        Ok((found.len() >= self.count).then_some(nearest))
+        found.into_iter().for_each(|row| nearest.insert(row as usize));
+        Ok(Some(nearest))
     }
 
     /// `rows` has the number of each point.
