@@ -148,6 +148,7 @@ fn settings_of(info: &SubscriptionInfo, start_from: StartFrom) -> Settings {
         max_checkpoint_count: count(info.max_check_point_count),
         max_subscriber_count: count(info.max_subscriber_count),
         strategy: ConsumerStrategy::named(&info.named_consumer_strategy).unwrap_or_default(),
+        backoff: None,
     }
 }
 

@@ -11,10 +11,13 @@
 //!
 //! - The open numbers: `delivery_state.rs`.
 //! - The time of deadlines: `clock.rs`.
+//! - The pause between two deliveries: `backoff.rs`.
 
+mod backoff;
 mod clock;
 mod delivery_state;
 
+pub use backoff::{BACKOFF_MAX_MS_DEFAULT, BACKOFF_MS_MAX, Backoff};
 pub use clock::MonotonicMs;
 pub use delivery_state::{DeliveryState, DeliveryStatus, Run};
 

@@ -1,4 +1,4 @@
-//! The HTTP routes with which operators inspect persistent subscriptions, and list and replay their parked events.
+//! The HTTP routes with which operators inspect persistent subscriptions, set their pauses, and list and replay their parked events.
 //!
 //! A persistent subscription is a work queue for KurrentDB's clients, which create and consume it over gRPC. An event
 //! is *parked* when its consumers cannot process it, and a *replay* delivers it again. The rights are the same as over
@@ -18,6 +18,7 @@ use daybook_listen::route::Permission::ByHandler;
 use daybook_listen::route::{
     Client, Done, Json, Page, Paging, Path, Problem, Query, Route, Routes, State, blocking, detached,
 };
+use daybook_queues::delivery::{BACKOFF_MAX_MS_DEFAULT, Backoff};
 use daybook_queues::persistent_subscription::{Info, ManageError, ParkedEvent, SubscriptionName, Subscriptions};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -49,6 +50,17 @@ struct PersistentSubscription {
     parked: u64,
     consumers: Vec<SubscriptionConsumer>,
     may_replay: bool,
+    backoff: RetryBackoff,
+}
+
+/// The pause between two deliveries of an event. It doubles with each delivery.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RetryBackoff {
+    /// The pause after the first delivery. With 0, there are no pauses.
+    first_ms: u64,
+    /// The pause does not grow beyond this. The default is five minutes.
+    max_ms: Option<u64>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -105,6 +117,10 @@ pub fn routes(store: EventStore, subscriptions: ServiceHandle<Subscriptions>) ->
         .add(Route::get("/subscriptions/{stream}/{group}", "Get a subscription", describe).on_leader(), show)
         .add(Route::get("/subscriptions/{stream}/{group}/parked", "List parked messages", read).on_leader(), parked)
         .add(Route::post("/subscriptions/{stream}/{group}/replay", "Replay parked messages", alter).on_leader(), replay)
+        .add(
+            Route::put("/subscriptions/{stream}/{group}/backoff", "Set the pause between attempts", alter).on_leader(),
+            set_backoff,
+        )
         .finish()
 }
 
@@ -189,6 +205,24 @@ async fn replay(
     .await?
 }
 
+async fn set_backoff(
+    State(shared): State<SubscriptionRoutesContext>,
+    client: Client,
+    name: Name,
+    Json(RetryBackoff { first_ms, max_ms }): Json<RetryBackoff>,
+) -> Result<Json<Done>, Problem> {
+    let (subscriptions, name) = shared.authorize(&client, Operation::AlterConfigs, name)?;
+    let backoff = Backoff { first_ms, max_ms: max_ms.unwrap_or(BACKOFF_MAX_MS_DEFAULT) };
+
+    detached(async move {
+        let result = subscriptions.set_backoff(&name, backoff).await;
+        let error = result.as_ref().err().map(|error| error as &dyn Display);
+        client.audit_change("set_backoff", Resource::group(&name.to_string()), error);
+        result.map(|()| Json(Done {})).map_err(problem)
+    })
+    .await?
+}
+
 impl SubscriptionRoutesContext {
     fn permissions(&self, client: &Client) -> Permissions {
         Permissions(self.store.for_caller(client.0.clone()))
@@ -208,6 +242,7 @@ impl SubscriptionRoutesContext {
 
 fn described(info: Info, permissions: &Permissions) -> PersistentSubscription {
     let name = info.definition.name();
+    let backoff = info.definition.settings.backoff;
     let consumers = info.connections.into_iter().map(|each| SubscriptionConsumer {
         name: each.profile.connection_name,
         user: each.profile.user,
@@ -228,6 +263,10 @@ fn described(info: Info, permissions: &Permissions) -> PersistentSubscription {
         parked: info.parked,
         consumers: consumers.collect(),
         may_replay: permissions.allows(Operation::AlterConfigs, &name),
+        backoff: RetryBackoff {
+            first_ms: backoff.map_or(0, |own| own.first_ms),
+            max_ms: backoff.map(|own| own.max_ms),
+        },
     }
 }
 

@@ -23,6 +23,8 @@ pub enum DeliveryStatus<H> {
     Ready,
     /// Held by a consumer, with or without a deadline.
     Held { by: H, until: Option<MonotonicMs> },
+    /// Its delivery has failed, and it becomes ready at this time.
+    Paused { until: MonotonicMs },
     /// The item is not delivered again, and is being written to a parked stream or a dead-letter topic.
     Parking,
 }

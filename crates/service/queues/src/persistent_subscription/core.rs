@@ -28,7 +28,7 @@
 //! when the driver reports that 11 is durably parked can the checkpoint become 13.
 //!
 //! Invariants, after every call:
-//! - An item is ready, held, parking or finished, and is held by at most one consumer.
+//! - An item is ready, held, paused, parking or finished, and is held by at most one consumer.
 //! - A checkpoint never passes an unfinished item, and never decreases.
 //! - No deliverable item waits: either no item is ready, or no eligible consumer has a free slot.
 //! - With pinning, the items of one affinity are with one consumer at a time.
@@ -71,6 +71,8 @@ pub struct Group {
     finished: u64,
     /// When each held item times out, earliest first.
     deadlines: BTreeSet<(MonotonicMs, ItemId)>,
+    /// When each paused item becomes ready, earliest first.
+    pauses: BTreeSet<(MonotonicMs, ItemId)>,
     consumer_list: ConsumerList,
     pins: Pins,
     /// Collects the result of the current call.
@@ -89,6 +91,7 @@ impl Group {
             parking: 0,
             finished: 0,
             deadlines: BTreeSet::new(),
+            pauses: BTreeSet::new(),
             consumer_list: ConsumerList::default(),
             pins: Pins::new(),
             effects: Vec::new(),
@@ -167,7 +170,7 @@ impl Group {
             let (_, until) = self.held(item).expect("an item and its holder refer to each other");
             self.forget_deadline(item, until);
             let may_park = self.policy.departure_may_park;
-            self.give_back(item, may_park);
+            self.give_back(item, may_park, None);
         }
         self.settled(now)
     }
@@ -190,7 +193,7 @@ impl Group {
             }
             AckAction::Retry => {
                 self.take_from_consumer(id, item, until);
-                self.give_back(item, true);
+                self.give_back(item, true, Some(now));
             }
             AckAction::Park => {
                 self.take_from_consumer(id, item, until);
@@ -208,10 +211,10 @@ impl Group {
 
     /// When `tick` must be called next. An earlier event may change it.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
-        let hold = self.deadlines.first().map(|(deadline, _)| *deadline);
+        let of_items = self.deadlines.first().into_iter().chain(self.pauses.first()).map(|(deadline, _)| *deadline);
         let keep =
             [Lane::Main, Lane::Replay].into_iter().filter_map(|lane| self.keep_deadline(self.delivery_state(lane)));
-        hold.into_iter().chain(keep).min()
+        of_items.chain(keep).min()
     }
 
     /// Fires all timers that are due.
@@ -221,8 +224,9 @@ impl Group {
         {
             let (by, until) = self.held(item).expect("every deadline belongs to a held item");
             self.take_from_consumer(by, item, until);
-            self.give_back(item, true);
+            self.give_back(item, true, Some(now));
         }
+        self.end_pauses(now);
         self.settled(now)
     }
 
@@ -251,7 +255,7 @@ impl Group {
         let fresh = self.ready.iter().filter(is_fresh).count();
         Figures {
             fresh,
-            retrying: self.ready.len() - fresh,
+            retrying: self.ready.len() - fresh + self.pauses.len(),
             held: self.consumer_list.held(),
             parking: self.parking,
             floor: self.main.floor(),
@@ -271,7 +275,8 @@ impl Group {
     /// skipped.
     fn dispatch(&mut self, now: MonotonicMs) {
         let mut after = None;
-        while self.consumer_list.free() > 0 && self.consumer_list.held() < self.policy.in_flight_max {
+        while self.consumer_list.free() > 0 && self.consumer_list.held() + self.pauses.len() < self.policy.in_flight_max
+        {
             let mut rest = match after {
                 None => self.ready.range(..),
                 Some(after) => self.ready.range((std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded)),
@@ -360,7 +365,7 @@ impl Group {
     fn held(&self, item: ItemId) -> Option<(ConsumerId, Option<MonotonicMs>)> {
         match self.delivery_state(item.lane).get(item.number)?.status {
             DeliveryStatus::Held { by, until } => Some((by, until)),
-            DeliveryStatus::Ready | DeliveryStatus::Parking => None,
+            DeliveryStatus::Ready | DeliveryStatus::Paused { .. } | DeliveryStatus::Parking => None,
         }
     }
 

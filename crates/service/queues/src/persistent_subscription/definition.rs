@@ -16,6 +16,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::delivery::{BACKOFF_MS_MAX, Backoff};
 use crate::persistent_subscription::core::{Policy, Strategy};
 
 /// The stream name that selects all streams.
@@ -117,6 +118,9 @@ pub struct Settings {
     /// 0: as many as the server allows.
     pub max_subscriber_count: u32,
     pub strategy: ConsumerStrategy,
+    /// KurrentDB's clients cannot send it, so an update without one keeps the earlier one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff: Option<Backoff>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -297,6 +301,7 @@ impl Default for Settings {
             max_checkpoint_count: 1_000,
             max_subscriber_count: 0,
             strategy: ConsumerStrategy::RoundRobin,
+            backoff: None,
         }
     }
 }
@@ -314,6 +319,7 @@ impl Settings {
         at_most("the live buffer", self.live_buffer_size.into(), BUFFER_MAX.into())?;
         at_most("the message timeout", self.message_timeout_ms, MILLISECONDS_MAX)?;
         at_most("the time between checkpoints", self.checkpoint_after_ms, MILLISECONDS_MAX)?;
+        at_most("the pause", self.backoff.map_or(0, |own| own.first_ms.max(own.max_ms)), BACKOFF_MS_MAX)?;
         at_most("the number of consumers", self.max_subscriber_count.into(), CONSUMERS_MAX.into())
     }
 
@@ -327,6 +333,7 @@ impl Settings {
             },
             hold_ms: (self.message_timeout_ms > 0).then(|| self.message_timeout_ms.saturating_add(ACK_GRACE_MS)),
             retries_max: self.max_retry_count,
+            backoff: self.backoff.unwrap_or_default(),
             // An empty buffer would let nothing through.
             live_buffer_max: self.live_buffer_size.max(1) as usize,
             history_buffer_max: self.history_buffer_size.max(1) as usize,

@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{error, warn};
 
+use crate::delivery::Backoff;
 use crate::persistent_subscription::definition::{Definition, Invalid, Source, StartFrom, SubscriptionName};
 use crate::persistent_subscription::error::{Ended, JoinError, ManageError};
 use crate::persistent_subscription::info::{Info, Profile};
@@ -123,10 +124,22 @@ impl Subscriptions {
         self.change(definition, false).await
     }
 
+    /// Changes only the pause between attempts. Consumers are dropped, as in an update.
+    pub async fn set_backoff(&self, name: &SubscriptionName, backoff: Backoff) -> Result<(), ManageError> {
+        let _changes = self.inner.changes.lock().await;
+        let mut definition = Definition::clone(&self.running(name)?.definition);
+        definition.settings.backoff = Some(backoff);
+        definition.check()?;
+        let progress = self.stop(name, Ended::Dropped).await?;
+        self.store_and_run(definition, progress).await
+    }
+
     async fn change(&self, mut definition: Definition, keeps_checkpoint: bool) -> Result<(), ManageError> {
         let _changes = self.inner.changes.lock().await;
         let name = definition.name();
-        definition.source = self.running(&name)?.definition.source.clone();
+        let earlier = Arc::clone(&self.running(&name)?.definition);
+        definition.source = earlier.source.clone();
+        definition.settings.backoff = definition.settings.backoff.or(earlier.settings.backoff);
         definition.check()?;
         let start = self.start_of(&definition).await?;
         let mut progress = self.stop(&name, Ended::Dropped).await?;
@@ -134,6 +147,12 @@ impl Subscriptions {
         if !(keeps_checkpoint && progress.has_advanced) {
             progress = SubscriptionProgress { checkpoint: start, has_advanced: !keeps_checkpoint && start > 0 };
         }
+        self.store_and_run(definition, progress).await
+    }
+
+    /// Replaces a subscription that was stopped.
+    async fn store_and_run(&self, definition: Definition, progress: SubscriptionProgress) -> Result<(), ManageError> {
+        let name = definition.name();
         let body = stored_format::encode(progress, &definition);
         let command = PutSubscription { name: name.to_string(), only_if: SubscriptionMustBe::Known, body };
         let put = self.inner.store.shard().propose(command).await;

@@ -13,6 +13,7 @@ use daybook_handle::ConfigsOfGroup;
 use daybook_types::TopicName;
 use thiserror::Error;
 
+use crate::delivery::{BACKOFF_MAX_MS_DEFAULT, BACKOFF_MS_MAX, Backoff};
 use crate::share_group::core::Rules;
 use crate::share_group::settings::Settings;
 
@@ -88,6 +89,8 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// It is absent if an administrator has configured the letters.
 pub const DEAD_LETTER_OWNER: &str = "daybook.deadletterqueue.owner";
 const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+const BACKOFF: &str = "daybook.retry.backoff.ms";
+const BACKOFF_MAX: &str = "daybook.retry.backoff.max.ms";
 const LOCK: &str = "share.record.lock.duration.ms";
 const LIMIT: &str = "share.delivery.count.limit";
 const LOCKS: &str = "share.partition.max.record.locks";
@@ -112,6 +115,20 @@ pub const TABLE: &[Definition] = &[
         synonym: Some("group.consumer.session.timeout.ms"),
         documentation: "A member of a consumer group is removed if it sends no heartbeat for this long.",
         value: Value::Number { default: |_| 45_000, min: |_| 45_000, max: |_| 60_000 },
+    },
+    Definition {
+        name: BACKOFF_MAX,
+        kind: Kind::Int,
+        synonym: None,
+        documentation: "The pause between two deliveries of a record does not grow beyond this.",
+        value: Value::Number { default: |_| BACKOFF_MAX_MS_DEFAULT, min: |_| 0, max: |_| BACKOFF_MS_MAX },
+    },
+    Definition {
+        name: BACKOFF,
+        kind: Kind::Int,
+        synonym: None,
+        documentation: "The pause after the first failed delivery of a record in a share group. It doubles with each further one.",
+        value: Value::Number { default: |_| 0, min: |_| 0, max: |_| BACKOFF_MS_MAX },
     },
     Definition {
         name: DEAD_LETTER_COPY,
@@ -276,6 +293,7 @@ impl GroupSettings {
                 delivery_count_limit: u32::try_from(limit).unwrap_or(u32::MAX),
                 locks_max: number(LOCKS, settings.locks_max),
                 lock_ms: number(LOCK, settings.lock_ms),
+                backoff: Backoff { first_ms: number(BACKOFF, 0), max_ms: number(BACKOFF_MAX, BACKOFF_MAX_MS_DEFAULT) },
                 has_dead_letters: dead_letter_topic(configs).is_some(),
             },
             session_timeout_ms: number(SESSION, settings.session_timeout_ms),

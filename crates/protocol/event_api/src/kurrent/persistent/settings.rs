@@ -146,6 +146,7 @@ fn definition(
         max_checkpoint_count: count("the maximum checkpoint count", asked.max_checkpoint_count)?,
         max_subscriber_count: count("the number of consumers", asked.max_subscriber_count)?,
         strategy: strategy(&name, &asked)?,
+        backoff: None,
     };
     Ok(Definition { source, group, settings })
 }

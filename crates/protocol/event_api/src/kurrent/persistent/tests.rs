@@ -79,6 +79,7 @@ fn every_setting_arrives() {
         max_checkpoint_count: 3,
         max_subscriber_count: 5,
         strategy: ConsumerStrategy::Pinned,
+        backoff: None,
     };
     assert_eq!(definition.settings, expected);
 }

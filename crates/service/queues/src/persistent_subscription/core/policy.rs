@@ -4,6 +4,8 @@
 //! `definition.rs` derives them from the KurrentDB settings that a client has chosen. An item that reaches the retry
 //! limit is *parked*: it is set aside until an operator replays it.
 
+use crate::delivery::Backoff;
+
 /// How the consumer for the next item is chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
@@ -25,6 +27,8 @@ pub struct Policy {
     pub hold_ms: Option<u64>,
     /// How often an item is delivered again before it is parked: one less than KIP-932's delivery count limit.
     pub retries_max: u32,
+    /// It applies to an item that is given back for a retry, or whose time is over.
+    pub backoff: Backoff,
     /// Whether an item at the retry limit is also parked when its consumer leaves. KIP-932 does this; KurrentDB does
     /// not, because a consumer that restarts often would park items that it never processed.
     pub departure_may_park: bool,
@@ -34,7 +38,7 @@ pub struct Policy {
     pub history_buffer_max: usize,
     /// Reading of history resumes when there is room for this many items. At most `history_buffer_max`.
     pub read_batch: usize,
-    /// Maximum items held by all consumers together.
+    /// Maximum items that all consumers together hold, or that pause.
     pub in_flight_max: usize,
     pub consumers_max: usize,
     /// The minimum progress for a time-based checkpoint.
@@ -51,6 +55,7 @@ impl Default for Policy {
             strategy: Strategy::RoundRobin,
             hold_ms: Some(30_000),
             retries_max: 10,
+            backoff: Backoff::NONE,
             departure_may_park: false,
             live_buffer_max: 500,
             history_buffer_max: 500,

@@ -11,15 +11,29 @@ use super::{DeliveryStatus, Effect, Group, ItemId, MonotonicMs, ParkCause};
 
 impl Group {
     /// Makes an item that a consumer has held ready for another delivery. If `may_park`, an item at the retry limit is
-    /// parked instead.
-    pub(super) fn give_back(&mut self, item: ItemId, may_park: bool) {
+    /// parked instead. With `failed_at`, it first pauses.
+    pub(super) fn give_back(&mut self, item: ItemId, may_park: bool, failed_at: Option<MonotonicMs>) {
         let deliveries = self.delivery_state(item.lane).get(item.number).map_or(0, |found| found.deliveries);
         if may_park && deliveries > self.policy.retries_max {
             self.park(item, ParkCause::DeliveredTooOften);
+        } else if let Some(until) = failed_at.and_then(|now| self.policy.backoff.end(deliveries, now)) {
+            self.set_status(item, DeliveryStatus::Paused { until });
+            self.pauses.insert((until, item));
         } else {
-            self.set_status(item, DeliveryStatus::Ready);
-            self.ready.insert(item);
+            self.make_ready(item);
         }
+    }
+
+    pub(super) fn end_pauses(&mut self, now: MonotonicMs) {
+        while let Some((_, item)) = self.pauses.first().copied().filter(|(until, _)| *until <= now) {
+            self.pauses.pop_first();
+            self.make_ready(item);
+        }
+    }
+
+    fn make_ready(&mut self, item: ItemId) {
+        self.set_status(item, DeliveryStatus::Ready);
+        self.ready.insert(item);
     }
 
     pub(super) fn park(&mut self, item: ItemId, cause: ParkCause) {

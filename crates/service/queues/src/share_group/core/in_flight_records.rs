@@ -24,7 +24,7 @@
 //! 110..=119   locked by B, 1 delivery    nothing
 //! ```
 //!
-//! Locks are not stored. After a restart, 110 to 119 are available again, and their interrupted delivery is not
+//! Locks and pauses are not stored. After a restart, 110 to 119 are available again, and their interrupted delivery is not
 //! counted. This file has no I/O and no clock. `driver/partition.rs` owns the [`Window`], and stores [`Window::state`]
 //! when its revision has changed.
 //!
@@ -36,7 +36,7 @@
 //! - `revision` counts every change of the state that must be stored.
 //!
 //! The records are kept in a `DeliveryState` (in `delivery/delivery_state.rs`), as *runs* of consecutive offsets with
-//! the same status: `Ready` (available), `Held` (locked) or `Parking` (waiting for a dead letter). Finished offsets are
+//! the same status: `Ready` (available), `Held` (locked), `Paused` or `Parking` (waiting for a dead letter). Finished offsets are
 //! absent. `floor()` is the start offset, and `next()` is the end of the window. `open_below` extends the window with
 //! ready records, `pass` extends it with finished ones, and `join` merges equal neighboring runs.
 
@@ -48,7 +48,7 @@ use daybook_types::Offset;
 use thiserror::Error;
 
 use super::DeliverySize;
-use crate::delivery::{DeliveryState, DeliveryStatus, MonotonicMs};
+use crate::delivery::{Backoff, DeliveryState, DeliveryStatus, MonotonicMs};
 use crate::share_group::ident::MemberId;
 
 /// The maximum number of records in the window, however large a batch is. This keeps its state small.
@@ -64,6 +64,8 @@ pub struct Rules {
     /// this limit.
     pub locks_max: u64,
     pub lock_ms: u64,
+    /// It applies to a record that is released, or whose lock expires.
+    pub backoff: Backoff,
     /// Whether the group has a dead-letter topic. If so, an undeliverable record is finished only when its letter is
     /// written.
     pub has_dead_letters: bool,
@@ -181,7 +183,7 @@ impl Window {
             at = range.end() + 1;
             let deliveries = match run.status {
                 DeliveryStatus::Held { .. } => run.deliveries.saturating_sub(1),
-                DeliveryStatus::Ready | DeliveryStatus::Parking => run.deliveries,
+                DeliveryStatus::Ready | DeliveryStatus::Paused { .. } | DeliveryStatus::Parking => run.deliveries,
             };
             if deliveries > 0 {
                 push(*range.start(), *range.end(), false, deliveries);
@@ -328,18 +330,26 @@ impl Window {
 
     /// Releases the records of a member that has left. Returns whether there were any.
     pub fn release(&mut self, by: &MemberId, rules: &Rules) -> bool {
-        self.give_back(|holder, _| holder == by, rules)
+        self.give_back(|holder, _| holder == by, rules, None)
     }
 
-    /// Releases records whose locks have expired. Returns whether there were any.
+    /// Releases records whose locks have expired, and ends the pauses that are over. Returns whether there were any.
     pub fn expire(&mut self, rules: &Rules, now: MonotonicMs) -> bool {
-        self.give_back(|_, until| until.is_some_and(|until| until <= now), rules)
+        let is_over =
+            |status: &DeliveryStatus<MemberId>| matches!(status, DeliveryStatus::Paused { until } if *until <= now);
+        let over =
+            Vec::from_iter(self.delivery_state.iter().filter(|(_, run)| is_over(&run.status)).map(|(range, _)| range));
+        for range in &over {
+            self.delivery_state.change(range.clone(), |_, run| run.status = DeliveryStatus::Ready);
+        }
+        self.give_back(|_, until| until.is_some_and(|until| until <= now), rules, Some(now)) || !over.is_empty()
     }
 
-    /// When the next lock expires.
+    /// When the next lock expires, or the next pause ends.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
         let until = |(_, run): (_, &crate::delivery::Run<MemberId>)| match run.status {
             DeliveryStatus::Held { until, .. } => until,
+            DeliveryStatus::Paused { until } => Some(until),
             _ => None,
         };
         self.delivery_state.iter().filter_map(until).min()
@@ -416,7 +426,7 @@ impl Window {
                 self.end_deliveries(range, true, rules);
                 self.revision += 1;
             }
-            AcknowledgeType::Release => self.make_ready(range, rules),
+            AcknowledgeType::Release => self.make_ready(range, rules, Some(now)),
             AcknowledgeType::Renew => {
                 let until = Some(now.plus(rules.lock_ms));
                 self.delivery_state.change(range, |_, run| {
@@ -429,7 +439,12 @@ impl Window {
     }
 
     /// Releases the locks for whose holder and deadline `goes` returns true. Returns whether there were any.
-    fn give_back(&mut self, goes: impl Fn(&MemberId, Option<MonotonicMs>) -> bool, rules: &Rules) -> bool {
+    fn give_back(
+        &mut self,
+        goes: impl Fn(&MemberId, Option<MonotonicMs>) -> bool,
+        rules: &Rules,
+        failed_at: Option<MonotonicMs>,
+    ) -> bool {
         let is_back = |(_, run): &(RangeInclusive<u64>, &crate::delivery::Run<MemberId>)| match &run.status {
             DeliveryStatus::Held { by, until } => goes(by, *until),
             _ => false,
@@ -437,7 +452,7 @@ impl Window {
         let back: Vec<_> = self.delivery_state.iter().filter(is_back).map(|(range, _)| range).collect();
         let any = !back.is_empty();
         for range in back {
-            self.make_ready(range, rules);
+            self.make_ready(range, rules, failed_at);
         }
         if any {
             self.delivery_state.join();
@@ -445,14 +460,16 @@ impl Window {
         any
     }
 
-    /// Makes records available again, or archives them if they reached the delivery count limit.
-    fn make_ready(&mut self, range: RangeInclusive<u64>, rules: &Rules) {
+    /// Makes records available again, or archives them if they reached the delivery count limit. With `failed_at`, they
+    /// first pause.
+    fn make_ready(&mut self, range: RangeInclusive<u64>, rules: &Rules, failed_at: Option<MonotonicMs>) {
         let mut archived = Vec::new();
         self.delivery_state.change(range, |part, run| {
             if run.deliveries >= rules.delivery_count_limit {
                 archived.push(part)
             } else {
-                run.status = DeliveryStatus::Ready
+                let end = failed_at.and_then(|now| rules.backoff.end(run.deliveries, now));
+                run.status = end.map_or(DeliveryStatus::Ready, |until| DeliveryStatus::Paused { until });
             }
         });
         for part in archived {

@@ -65,6 +65,9 @@ impl ShareDelivery {
             window.expire(&rules, now);
             window.settle(member, &ask.acknowledgements, &rules, now)
         })??;
+        if rules.backoff.first_ms > 0 {
+            partition.next_deadline().inspect(|deadline| inner.timer.wake_for(*deadline));
+        }
         partition.store(inner).await.map_err(|_| ShareError::Lost)?
     }
 }

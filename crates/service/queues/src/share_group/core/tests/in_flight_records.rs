@@ -10,7 +10,13 @@ use crate::share_group::core::{
 };
 use crate::share_group::ident::MemberId;
 
-const RULES: Rules = Rules { delivery_count_limit: 3, locks_max: 40, lock_ms: 100, has_dead_letters: false };
+const RULES: Rules = Rules {
+    delivery_count_limit: 3,
+    locks_max: 40,
+    lock_ms: 100,
+    backoff: crate::delivery::Backoff::NONE,
+    has_dead_letters: false,
+};
 
 fn member(name: u8) -> MemberId {
     MemberId::new(&format!("m{name}"))
