@@ -33,12 +33,12 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DFSchemaRef, JoinType};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::{Expr, LogicalPlan, Projection, TableScan, Unnest};
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, Projection, TableScan, Unnest};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
 use daybook_kv::KvTable;
-use daybook_query::{Finality, PlanFinality};
+use daybook_query::{Finality, PlanFinality, uses_clock};
 use hashbrown::HashMap;
 
 use crate::affected_rows::column_index;
@@ -167,6 +167,15 @@ impl Compiler<'_> {
             LogicalPlan::RecursiveQuery(query) => self.recursive(query),
             LogicalPlan::TableScan(scan) if recursive::work_table_name(scan).is_some() => self.work_table(scan),
             LogicalPlan::TableScan(scan) => self.scan(scan),
+            LogicalPlan::Projection(projection) if projection.expr.iter().any(uses_clock) => {
+                let (values, rows, input) = self.clock_values(&projection.expr, &projection.input)?;
+                self.projection(&Projection::try_new_with_schema(values, rows, Arc::clone(&projection.schema))?, input)
+            }
+            LogicalPlan::Aggregate(aggregate) if aggregate.aggr_expr.iter().any(uses_clock) => {
+                let (calls, rows, input) = self.clock_values(&aggregate.aggr_expr, &aggregate.input)?;
+                let (keys, schema) = (aggregate.group_expr.clone(), Arc::clone(&aggregate.schema));
+                self.aggregate(&Aggregate::try_new_with_schema(rows, keys, calls, schema)?, input)
+            }
             LogicalPlan::Projection(projection) => {
                 if let Some(compared) = self.compared_scalar(projection) {
                     return self.scalar_comparison(compared);

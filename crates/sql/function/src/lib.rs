@@ -13,7 +13,7 @@
 //! - Corrections of DataFusion's functions: `corrected` and `aggregates`.
 //! - Strings: `text`, `strings`, `lengths` and `regexp`. Hashes of names: `lock_keys`.
 //! - Numbers: `numeric` with `small_numerics`, `numbers`, and `checked` for overflow.
-//! - Times: `time`. Time windows and joins at a time: `tumble_hop`, `session_window` and `as_of`.
+//! - Times: `time`. Time windows and joins at a time: `tumble_hop`, `calendar_periods`, `session_window` and `as_of`.
 //! - Formatting: `to_char`, `to_char_number`, `to_timestamp` and their `patterns`.
 //! - JSON and arrays: `json` and `expand_array`.
 //! - Casts: `conversions`, `number_casts` and `input`. `fields` marks the types that Arrow lacks.
@@ -30,6 +30,7 @@ mod aggregates;
 mod as_of;
 mod bounded_windows;
 mod builder;
+mod calendar_periods;
 mod captured_types;
 mod checked;
 mod collation;
@@ -82,6 +83,7 @@ pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
 pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
 pub use bounded_windows::{WindowResults, bounded_window};
 pub use builder::Function;
+pub use calendar_periods::{CalendarLength, CalendarPeriods};
 pub use captured_types::{CAPTURED_INPUT, COMPARED_WITH_CONSTANTS, accepts_every_type, change_of_case, read_as};
 pub use checked::checked_operator;
 pub use collation::{COLLATE, COLLATION_KEY, TEXT_OF_COLLATION_KEY, collation_key, text_of_collation_key};
@@ -118,7 +120,7 @@ pub use session::{FunctionSettings, VERSION};
 pub use session_window::{SESSION_END, SESSION_START};
 pub use text::{AS_VARCHAR, texts, to_text};
 pub use time::{NOW_FUNCTIONS, time_input_error};
-pub use tumble_hop::fixed_length_us;
+pub use tumble_hop::{fixed_length_us, tumble_end, whole_months};
 pub use user_aggregates::{FOLD_INPUT, FOLD_RESULT, Fold, FoldPlan, fold_of_window};
 pub use value_sizes::{copied_bytes, repeated_bytes_max};
 pub use vectors::{distance_of_points, distances, metric_of, points_of};

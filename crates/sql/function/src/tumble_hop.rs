@@ -4,8 +4,8 @@
 //! Tumbling windows follow each other, so with a size of 5 minutes, 12:07 is in the window from 12:05. Hopping windows
 //! overlap, so a time is in several. Cumulating windows share their start, and grow in steps up to the size.
 //!
-//! Windows are aligned to 1970-01-01 00:00 UTC, or to a multiple of the size from there plus an offset; an interval's months have
-//! no fixed length, so a window is made of days and parts of days. An infinite time is in no window.
+//! Windows are aligned to 1970-01-01 00:00 UTC, or to a multiple of the size from there plus an offset. Only a tumbling window can
+//! have months, and then follows the calendar of the time zone. An infinite time is in no window.
 
 use std::sync::Arc;
 
@@ -19,30 +19,37 @@ use datafusion::logical_expr::{
 };
 use daybook_text::sqlstate;
 use daybook_value::calendar::{DAY_MICROS, TIMESTAMPS};
-use daybook_value::interval_of_text;
+use daybook_value::{Zone, interval_of_text};
 
-use crate::{Function, external, failure, time_input_error};
+use crate::{CalendarLength, CalendarPeriods, Function, external, failure, time_input_error};
 
 /// Maximum number of windows per row.
 const WINDOWS_MAX: i64 = 10_000;
 /// About 10,000 years, so that the sum of a few lengths cannot overflow.
 const LENGTH_MAX_US: i64 = 3_650_000 * DAY_MICROS;
+const MONTHS_MAX: i32 = 120_000;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    let with_offset = || Signature::one_of(vec![TypeSignature::Any(2), TypeSignature::Any(3)], Volatility::Immutable);
     let exactly = |count| Signature::any(count, Volatility::Immutable);
     let functions = [
-        Function::new("tumble", with_offset(), time_field, |args, _| one_each(&args, start)).aliased(&["tumble_start"]),
-        Function::new("tumble_end", with_offset(), time_field, |args, _| {
-            one_each(&args, |time, size, offset| start(time, size, offset).saturating_add(size))
-        }),
+        Function::new("tumble", with_offset(), tumble_field, |args, _| tumble(args, |(start, _)| start))
+            .aliased(&["tumble_start"]),
         Function::new("hop", exactly(3), list_field, |args, _| several_each(&args, hop)),
         Function::new("hop_end", exactly(2), time_field, |args, _| {
             one_each(&args, |start, size, _| start.saturating_add(size))
         }),
         Function::new("cumulate", exactly(3), list_field, |args, _| several_each(&args, cumulate)),
     ];
-    functions.map(Function::build).into()
+    functions.into_iter().map(Function::build).chain([tumble_end()]).collect()
+}
+
+/// The function `tumble_end(time, size [, offset])`.
+pub fn tumble_end() -> Arc<ScalarUDF> {
+    Function::new("tumble_end", with_offset(), tumble_field, |args, _| tumble(args, |(_, end)| end)).build()
+}
+
+fn with_offset() -> Signature {
+    Signature::one_of(vec![TypeSignature::Any(2), TypeSignature::Any(3)], Volatility::Immutable)
 }
 
 /// The microseconds of an interval without months, or of its text. `None` for NULL.
@@ -57,7 +64,7 @@ pub fn fixed_length_us(value: &ScalarValue) -> Result<Option<i64>> {
     };
     if interval.months != 0 {
         return invalid(
-            "a window cannot be measured in months, which differ in length; use days, or date_trunc('month', …)",
+            "months differ in length, so only the size of TUMBLE can have them, as a constant without days or hours",
         );
     }
 
@@ -67,6 +74,23 @@ pub fn fixed_length_us(value: &ScalarValue) -> Result<Option<i64>> {
     } else {
         Ok(Some(length))
     }
+}
+
+/// The months of an interval or of its text, if it has a positive number of them and nothing else.
+pub fn whole_months(value: &ScalarValue) -> Option<i64> {
+    let interval = match value {
+        ScalarValue::IntervalMonthDayNano(interval) => (*interval)?,
+        text => interval_of_text(text.try_as_str()??, "second").ok()?,
+    };
+    let is_whole = interval.days == 0 && interval.nanoseconds == 0 && (1..=MONTHS_MAX).contains(&interval.months);
+    is_whole.then_some(interval.months.into())
+}
+
+/// Like [`time_field`], but the size can have months.
+fn tumble_field(args: &ReturnFieldArgs<'_>, name: &str) -> Result<FieldRef> {
+    let mut lengths = args.scalar_arguments.to_vec();
+    lengths.iter_mut().skip(1).take(1).for_each(|size| *size = size.filter(|size| whole_months(size).is_none()));
+    time_field(&ReturnFieldArgs { arg_fields: args.arg_fields, scalar_arguments: &lengths }, name)
 }
 
 /// The type of a window's bound: the time's, in microseconds. Refuses a constant that is not a length.
@@ -89,6 +113,27 @@ fn bound_type(time: &DataType) -> Result<DataType> {
         DataType::Date32 => Ok(DataType::Timestamp(TimeUnit::Microsecond, None)),
         other => plan_err!("a time window requires a timestamp, not {other}"),
     }
+}
+
+/// Computes one `bound` from the start and the end of each time's tumbling window.
+fn tumble(mut args: ScalarFunctionArgs, bound: fn((i64, i64)) -> i64) -> Result<ColumnarValue> {
+    let months = if let ColumnarValue::Scalar(size) = &args.args[1] { whole_months(size) } else { None };
+    let Some(months) = months else {
+        return one_each(&args, |time, size, offset| {
+            let start = start(time, size, offset);
+            bound((start, start.saturating_add(size)))
+        });
+    };
+
+    let zone = match args.args[0].data_type() {
+        DataType::Timestamp(_, Some(zone)) => Zone::named(&zone),
+        _ => Zone::named("UTC"),
+    };
+    // `one_each` needs a fixed size, which is not used.
+    args.args[1] = ColumnarValue::Scalar(ScalarValue::new_interval_mdn(0, 1, 0));
+    one_each(&args, |time, _, offset_us| {
+        bound(CalendarPeriods { length: CalendarLength::Months(months), offset_us, zone }.around(time))
+    })
 }
 
 /// Computes one bound from each time, size and offset.

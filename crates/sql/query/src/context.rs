@@ -277,7 +277,7 @@ impl QueryContext {
         if is_maintained && !parameters.is_empty() {
             plan = self.with_bound_intervals(plan).map_err(to_sql_error)?;
         }
-        emit::insert_filters(plan, &*self.names)
+        emit::insert_filters(plan, &*self.names, &self.settings.time_zone)
             .and_then(|plan| {
                 if is_maintained {
                     clock::replace_comparisons(plan, &self.state, &self.settings.time_zone)
@@ -406,7 +406,7 @@ impl QueryContext {
     /// it as a subquery would.
     pub fn finality(&self, select: &StoredQuery) -> Result<Finality, SqlError> {
         let plan = self.with_columns_of(select).plan_for(Destination::OuterQuery, &select.tree()?, &[])?;
-        let plan = emit::insert_filters(plan, &*self.names).map_err(to_sql_error)?;
+        let plan = emit::insert_filters(plan, &*self.names, &self.settings.time_zone).map_err(to_sql_error)?;
         Ok(emit::finality(&plan, &*self.names))
     }
 

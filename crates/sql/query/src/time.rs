@@ -5,6 +5,7 @@
 //! They are calls of a [`TimeCondition`] or a [`clock::ClockComparison`]. A view computes these with an operator, and a
 //! query replaces them once its position is known.
 
+mod calendar_groups;
 pub(crate) mod clock;
 pub(crate) mod emit;
 pub(crate) mod finality;

@@ -35,6 +35,7 @@ pub(crate) mod project;
 mod proposal;
 pub(crate) mod query;
 mod recorded_calls;
+pub(crate) mod refresh_times;
 pub(crate) mod refuse_data_loss;
 pub(crate) mod rename;
 mod replace_view;

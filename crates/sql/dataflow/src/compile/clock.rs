@@ -1,4 +1,4 @@
-//! Compiles a filter that compares times with `now()`.
+//! Compiles the filters and the values that compare times with `now()`.
 //!
 //! The result of such a comparison changes while its row does not. So it needs a `TimeFilter`, which stores when each
 //! row enters and leaves. That operator applies the comparisons that are whole terms of the filter, as in
@@ -6,7 +6,7 @@
 //!
 //! For a comparison inside another expression, as in `at > now() OR is_pinned`, it adds a Boolean column that changes
 //! over time. An ordinary filter then computes the expression, and a projection removes the column. So `OR`, `NOT`,
-//! `CASE` and NULL need no rules of their own.
+//! `CASE` and NULL need no rules of their own. A select list and the `FILTER` of an aggregate read such columns too.
 //!
 //! The comparisons of the first kind are called *required*, and those of the second kind *reported*. `input` and the
 //! results of the methods are indexes into `self.nodes`, the operators so far. The *lineage* of a node is a hash of
@@ -24,13 +24,13 @@ use datafusion::arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef}
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::conjunction;
-use datafusion::logical_expr::{Expr, ident, when};
+use datafusion::logical_expr::{Expr, LogicalPlan, ident, when};
 use daybook_query::{ClockComparison, on_expr, with_guards};
 
 use super::{Compiler, NodeDescription, codec, list};
-use crate::CompileError;
 use crate::operator::time_filter::{Condition, Conditions, TimeFilter};
 use crate::state::{Sorted, StateError};
+use crate::{CompileError, batch_plan};
 
 /// The limit for the reported comparisons of one filter. Each can make the operator store further copies of a row.
 const NESTED_MAX: usize = 64;
@@ -49,12 +49,8 @@ impl Compiler<'_> {
             return self.compare_with_clock(&required, &[], schema, input);
         };
 
-        let (over_columns, nested) = with_columns(predicate.clone())?;
-        if nested.len() > NESTED_MAX {
-            let reason = format!("it has more than {NESTED_MAX} comparisons with now(); combine them into ranges");
-            return Err(CompileError::unsupported("this condition", reason));
-        }
-
+        let mut nested = Vec::new();
+        let over_columns = with_columns(predicate.clone(), &mut nested)?;
         let wide = widened(schema, nested.len())?;
         let compared = self.compare_with_clock(&required, &nested, schema, input)?;
         // `with_guards` keeps a part of the predicate that can fail from being evaluated for the rows that do not need
@@ -67,6 +63,21 @@ impl Compiler<'_> {
         let lineage = self.nodes[filtered].lineage.columns[..columns.len()].to_vec();
         let key = self.nodes[filtered].key.clone();
         Ok(self.project(values, lineage, Arc::clone(&self.nodes[input].schema), filtered, key, list(&columns)))
+    }
+
+    /// Compiles `input` with a further column for each comparison in `values`. Returns the values over these columns, a plan
+    /// that stands for the rows, and their node.
+    pub(super) fn clock_values(
+        &mut self,
+        values: &[Expr],
+        input: &LogicalPlan,
+    ) -> Result<(Vec<Expr>, Arc<LogicalPlan>, usize), CompileError> {
+        let mut nested = Vec::new();
+        let values = values.iter().map(|value| with_columns(value.clone(), &mut nested)).collect::<Result<_, _>>()?;
+        let rows = batch_plan::leaf(Arc::new(widened(input.schema(), nested.len())?));
+
+        let node = self.plan(input)?;
+        Ok((values, Arc::new(rows), self.compare_with_clock(&[], &nested, input.schema(), node)?))
     }
 
     /// Creates the operator for `conditions` over the rows of `input`. It must be the next one that is added, because
@@ -120,10 +131,9 @@ impl Compiler<'_> {
     }
 }
 
-/// Replaces each comparison with the clock by a column. Also returns the comparisons, in the order of their columns.
-fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
-    let mut comparisons = Vec::new();
-    let replaced = predicate.transform_down(on_expr(&mut |part| {
+/// Replaces each comparison with the clock by a column. `comparisons` has them in the order of their columns.
+fn with_columns(value: Expr, comparisons: &mut Vec<Expr>) -> Result<Expr, CompileError> {
+    let replaced = value.transform_down(on_expr(&mut |part| {
         let Some((_, time)) = ClockComparison::of(&part) else { return Ok(Transformed::no(part)) };
         let at = comparisons.iter().position(|known| *known == part).unwrap_or(comparisons.len());
         if at == comparisons.len() {
@@ -136,7 +146,12 @@ fn with_columns(predicate: Expr) -> Result<(Expr, Vec<Expr>)> {
         let mut checked = when(result.clone().is_not_null(), result.clone());
         checked.when(time.clone().is_not_null(), result).end().map(Transformed::yes)
     }))?;
-    Ok((replaced.data, comparisons))
+
+    if comparisons.len() > NESTED_MAX {
+        let reason = format!("it has more than {NESTED_MAX} comparisons with now(); combine them into ranges");
+        return Err(CompileError::unsupported("this condition", reason));
+    }
+    Ok(replaced.data)
 }
 
 fn widened(schema: &DFSchema, results: usize) -> Result<DFSchema> {

@@ -25,7 +25,7 @@ pub(crate) fn refuse(plan: &LogicalPlan) -> Result<(), SqlError> {
         )
         .with_detail("its value can change while the view's inputs stay the same")
         .with_hint(if daybook_function::NOW_FUNCTIONS.contains(&&*name) || name == "current_date" {
-            "compare it with a column of dates or timestamps in WHERE, HAVING or ON, as in at >= date_trunc('month', now()). \
+            "compare it with a column of dates or timestamps in WHERE, HAVING, ON, FILTER or CASE, as in at >= date_trunc('month', now()). \
              On its side of the comparison, use only constant intervals, casts, date_trunc, date_bin and AT TIME ZONE. Or \
              call the function in the query that reads the view"
         } else {

@@ -1,4 +1,4 @@
-//! Prepares the comparisons with `now()` in the conditions of a materialized view.
+//! Prepares the comparisons with `now()` in a materialized view.
 //!
 //! With `WHERE at > now() - INTERVAL '1 day'`, a row must leave the view after a day, although no input has changed.
 //! Testing all rows at each tick would be too slow. So the view computes for each row the times at which the comparison
@@ -17,15 +17,20 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{JoinType, Result, plan_err};
 use datafusion::execution::SessionState;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, Filter, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDFImpl, Signature,
 };
+use daybook_function::NOW_FUNCTIONS;
 
 use self::operands::Operands;
 use self::step::ClockOperation;
 use crate::transform_plan;
 use crate::walk::plan::{has_node, on_expr, transform_expr};
+
+/// The functions that read the clock, besides [`NOW_FUNCTIONS`].
+const CLOCK_FUNCTIONS: [&str; 4] = ["today", "current_date", "current_time", "localtime"];
 
 /// Compares a value of the clock, such as `current_date - 7`, with its argument, which is a date or a timestamp.
 #[derive(Clone, Debug)]
@@ -105,19 +110,31 @@ impl ScalarUDFImpl for ClockComparison {
     }
 }
 
-/// Replaces the comparisons in all filters and joins. Other uses of `now()` remain, and are refused later.
+/// Replaces the comparisons in filters, joins, select lists and calls of aggregates. Other uses of `now()` remain, and are
+/// refused later.
 pub(crate) fn replace_comparisons(plan: LogicalPlan, state: &SessionState, zone: &str) -> Result<LogicalPlan> {
+    // The values of a final row must not change.
+    let values_can_change = !has_node(&plan, super::emit::is_filter);
     let replaced = transform_plan(plan, &mut |node| {
-        if !matches!(node, LogicalPlan::Filter(_) | LogicalPlan::Join(_)) {
-            return Ok(Transformed::no(node));
-        }
+        let keys = match &node {
+            LogicalPlan::Filter(_) | LogicalPlan::Join(_) => Vec::new(),
+            LogicalPlan::Projection(_) if values_can_change => Vec::new(),
+            LogicalPlan::Aggregate(aggregate) if values_can_change => aggregate.group_expr.clone(),
+            _ => return Ok(Transformed::no(node)),
+        };
 
         let schema = merge_schema(&node.inputs());
         let operands = Operands { schema: &schema, state, zone };
-        node.map_expressions(on_expr(&mut |condition| {
-            transform_expr(condition, &mut |part| {
+        let names = NamePreserver::new(&node);
+        node.map_expressions(on_expr(&mut |value| {
+            if !reads_clock(&value) || keys.contains(&value) {
+                return Ok(Transformed::no(value));
+            }
+            let name = names.save(&value);
+            let replaced = transform_expr(value, &mut |part| {
                 Ok(operands.replacement(&part).map_or_else(|| Transformed::no(part), Transformed::yes))
-            })
+            })?;
+            Ok(replaced.update_data(|value| name.restore(value)))
         }))
     });
     Ok(replaced?.data)
@@ -139,6 +156,27 @@ pub(crate) fn lift_from_joins(plan: LogicalPlan) -> Result<LogicalPlan> {
         Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(LogicalPlan::Join(join)))?)))
     });
     Ok(lifted?.data)
+}
+
+/// Whether `value` calls a function such as `now()`, or has a [`ClockComparison`].
+pub(super) fn reads_clock(value: &Expr) -> bool {
+    let is_clock = |name: &str| NOW_FUNCTIONS.contains(&name) || CLOCK_FUNCTIONS.contains(&name);
+    let found = value.exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_clock(call.name()))));
+    found.unwrap_or(true) || is_in(value)
+}
+
+/// Whether a row that passes `condition` also passes it at each later time, as with `due <= now()`.
+pub(super) fn stays_true(condition: &Expr) -> bool {
+    match (ClockComparison::of(condition), condition) {
+        (Some((comparison, _)), _) => {
+            matches!(comparison.operator, Operator::Gt | Operator::GtEq)
+                && comparison.steps.iter().all(|step| step.never_decreases())
+        }
+        (_, Expr::BinaryExpr(both)) if matches!(both.op, Operator::And | Operator::Or) => {
+            stays_true(&both.left) && stays_true(&both.right)
+        }
+        _ => !reads_clock(condition),
+    }
 }
 
 /// Whether any part of `predicate` is a [`ClockComparison`].

@@ -24,6 +24,7 @@ use datafusion::logical_expr::{Distinct, DistinctOn, Expr, Filter, LogicalPlan, 
 use daybook_function::external;
 use daybook_text::sqlstate;
 
+use super::calendar_groups::CalendarGroups;
 use super::finality::{CLOCK_CAUSE, PlanFinality, TimeColumn, has_subquery};
 use super::{EMIT_MARK, TimeCondition, has_zone};
 use crate::typing::original;
@@ -51,11 +52,11 @@ pub(crate) const SEPARATE_FILTERS: NodeRule = NodeRule("separate_emit_filters", 
 
 /// The parser has left a *mark* for the clause, which is a filter on a special constant. This replaces each mark with
 /// the real filters. Fails if a row of the result could still change.
-pub(crate) fn insert_filters(plan: LogicalPlan, names: &dyn Names) -> Result<LogicalPlan> {
+pub(crate) fn insert_filters(plan: LogicalPlan, names: &dyn Names, zone: &str) -> Result<LogicalPlan> {
     let filtered = transform_plan(plan, &mut |node| match node {
         LogicalPlan::Filter(filter) if is_mark(&filter.predicate) => {
-            let query =
-                Arc::unwrap_or_clone(filter.input).map_children(on_plan(&mut |query| only_final_rows(query, names)))?;
+            let query = Arc::unwrap_or_clone(filter.input)
+                .map_children(on_plan(&mut |query| only_final_rows(query, names, zone)))?;
             match finality(&query.data, names).missing_watermark {
                 Some(cause) if !query.transformed => Err(refusal(&cause)),
                 _ => Ok(Transformed::yes(query.data)),
@@ -122,7 +123,7 @@ fn is_mark(predicate: &Expr) -> bool {
 /// The search goes down from the result, and puts a filter above the first *candidate* that has a time column with a
 /// bound. A node `passes_rows` if it handles each row separately, so that final input gives final output. Any other
 /// node is checked after its inputs have got their filters.
-fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<LogicalPlan>> {
+fn only_final_rows(node: LogicalPlan, names: &dyn Names, zone: &str) -> Result<Transformed<LogicalPlan>> {
     let node = with_all_columns(node)?;
     let passes_rows = match &node {
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) => !has_subquery(&node),
@@ -140,7 +141,8 @@ fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<L
     };
     if is_candidate {
         let rows = finality(&node, names);
-        if let Some(condition) = final_condition(&node, &rows, names) {
+        let by_calendar = || CalendarGroups { names, zone }.final_condition(&node);
+        if let Some(condition) = final_condition(&node, &rows, names).or_else(by_calendar) {
             return Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(condition, Arc::new(node))?)));
         }
         if rows.is_append_only() {
@@ -148,7 +150,7 @@ fn only_final_rows(node: LogicalPlan, names: &dyn Names) -> Result<Transformed<L
         }
     }
 
-    let filtered = node.map_children(on_plan(&mut |input| only_final_rows(input, names)))?;
+    let filtered = node.map_children(on_plan(&mut |input| only_final_rows(input, names, zone)))?;
     if passes_rows {
         return Ok(filtered);
     }
@@ -217,7 +219,7 @@ fn refusal(cause: &str) -> DataFusionError {
         "to let final rows expire, move the condition to the outermost query, as in HAVING window_end > now() - INTERVAL '7 days'"
     } else {
         "each table needs a watermark, and each join a limit on time or FOR SYSTEM_TIME AS OF. \
-         Each GROUP BY needs a window_end, or date_trunc to a day or less; a cast to date does not count. \
+         Each GROUP BY needs a window_end, or the event time in date_trunc or cast to date. \
          To process final rows further, put the clause in a subquery"
     };
     external(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message).with_hint(hint))

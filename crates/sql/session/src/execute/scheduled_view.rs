@@ -3,18 +3,17 @@
 //! incrementally. `write/refresh.rs` computes the rows.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use daybook_command::{AlterDefinition, DefinitionKind, DefinitionRefusal};
 use daybook_query::{CreateView, SqlError};
 use daybook_sql_catalog::{CatalogItem, REFRESH_OPTION, retain_change};
 use daybook_text::sqlstate;
-use daybook_value::calendar::DAY_MICROS;
 use daybook_view::Retain;
 
 use super::create_and_drop::check_select;
 use super::owner::must_be_owner;
 use super::pending::change_together;
+use super::refresh_times::{OFFSET_OPTION, RefreshTimes};
 use super::write::{Work, execute_write};
 use crate::context::define_error::refusal;
 use crate::execute::answer::{Answer, done};
@@ -23,8 +22,6 @@ use crate::execute::session_state::SessionState;
 use crate::plan::catalog::pg::OWNER_NAME;
 
 pub(super) const RETAIN_OPTION: &str = "retain";
-/// The shortest interval between refreshes. Each refresh makes all members drop their cached plans.
-const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 const SCHEDULE_HINT: &str = "to run the query on a schedule instead, create the view WITH (refresh = '5 minutes'); it then \
     covers only the retained input, and a column with now() rewrites every row at each refresh";
@@ -69,34 +66,19 @@ pub(super) async fn set_options(
 pub(super) fn check_options(view: &CreateView) -> Result<(), SqlError> {
     for (name, value) in &view.options {
         match name.as_str() {
-            REFRESH_OPTION => _ = refresh_interval(view)?,
+            REFRESH_OPTION | OFFSET_OPTION => _ = RefreshTimes::of(view)?,
             RETAIN_OPTION => _ = Retain::default().parse(value).map_err(SqlError::invalid_parameter)?,
             "time_zone" => {}
             other => {
                 let message = format!("a materialized view with the option refresh has no option \"{other}\"");
                 return Err(SqlError::invalid_parameter(message).with_hint(
-                    "its other options are retain, time_zone and security_barrier; to write its changes to a topic, use \
+                    "its other options are refresh_at, retain, time_zone and security_barrier; to write its changes to a topic, use \
                      CREATE SINK",
                 ));
             }
         }
     }
     Ok(())
-}
-
-/// The value of the option `refresh`.
-pub(crate) fn refresh_interval(view: &CreateView) -> Result<Duration, SqlError> {
-    let text = view.options.get(REFRESH_OPTION).map_or("", String::as_str);
-    let interval = daybook_value::interval_of_text(text, "second").ok().filter(|interval| interval.months == 0);
-    let micros = interval.and_then(|interval| {
-        i64::from(interval.days).checked_mul(DAY_MICROS)?.checked_add(interval.nanoseconds / 1000)
-    });
-
-    let length = micros.and_then(|micros| u64::try_from(micros).ok()).map(Duration::from_micros);
-    length.filter(|length| *length >= INTERVAL_MIN).ok_or_else(|| {
-        SqlError::invalid_parameter(format!("refresh: {text:?} is not an interval of at least one second"))
-            .with_hint("use days, hours, minutes and seconds, as in refresh = '5 minutes'")
-    })
 }
 
 /// The value of `current_user` during a refresh.

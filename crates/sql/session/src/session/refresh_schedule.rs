@@ -28,7 +28,8 @@ use futures::FutureExt;
 use tokio::task::JoinHandle;
 
 use crate::context::define_error::propose;
-use crate::execute::scheduled_view::{owner_name, refresh_interval};
+use crate::execute::refresh_times::RefreshTimes;
+use crate::execute::scheduled_view::owner_name;
 use crate::execute::write::{Work, execute_write};
 use crate::session::engine::Sql;
 
@@ -119,9 +120,7 @@ impl Sql {
         let shard = &self.shared.shard;
         let Some((_, time)) = RefreshStatus::of(view, shard).refreshed else { return true };
 
-        // After a clock was set back, the time of the last refresh can be far ahead.
-        let age = Duration::from_millis(shard.record_time().0.abs_diff(time.0));
-        let remaining = interval_of(view).saturating_sub(age);
+        let remaining = times_of(view).remaining(time, shard.record_time());
         if !remaining.is_zero() {
             schedule.check_at = Instant::now() + remaining.min(WAIT_MAX);
             schedule.retry_pause = None;
@@ -205,7 +204,7 @@ impl Schedule {
         if let Some(task) = self.running.take_if(|task| task.is_finished()) {
             let has_succeeded = matches!(task.now_or_never(), Some(Ok(true)));
             let pause = self.retry_pause.map_or(RETRY_PAUSE_MIN, |pause| pause * 2);
-            self.retry_pause = (!has_succeeded).then(|| pause.min(RETRY_PAUSE_MAX).min(interval_of(view)));
+            self.retry_pause = (!has_succeeded).then(|| pause.min(RETRY_PAUSE_MAX).min(times_of(view).pause_max()));
             self.check_at = Instant::now() + self.retry_pause.unwrap_or_default();
         }
 
@@ -229,6 +228,6 @@ impl Drop for Schedule {
 }
 
 /// A stored statement has a valid interval. If it cannot be read, each refresh fails and reports that.
-fn interval_of(view: &CatalogItem) -> Duration {
-    view.view().and_then(refresh_interval).unwrap_or(RETRY_PAUSE_MAX)
+fn times_of(view: &CatalogItem) -> RefreshTimes {
+    view.view().and_then(RefreshTimes::of).unwrap_or(RefreshTimes::After(RETRY_PAUSE_MAX))
 }

@@ -171,7 +171,7 @@ impl Compiled {
         // Without a watermark, no result depends on the finality, so the query need not be planned again.
         let finality = match all_inputs.iter().any(|input| input.watermark().is_some()) {
             true => context.finality(select)?,
-            false => optimized_finality(&plan, &views, names.keeps_events),
+            false => PlanFinality::of(&plan, &|scan| finality_of_scan(scan, &views, names.keeps_events)).result,
         };
 
         let tables = read_tables(&plan, &inputs, names)?;
@@ -282,7 +282,8 @@ impl Compiled {
     /// A sentence that says why a row of the result can be retracted. `None` if rows are only added, for as long as no
     /// view that it reads is replaced.
     pub fn change_cause(&self) -> Option<String> {
-        optimized_finality(&self.plan, &self.views, self.keeps_events).change_cause().map(str::to_owned)
+        let of_table = |scan: &TableScan| finality_of_scan(scan, &self.views, self.keeps_events);
+        PlanFinality::for_appends(&self.plan, &of_table).change_cause().map(str::to_owned)
     }
 
     /// How the plan reads the relation with this index in `inputs`. `None` for events, and if no scan reads it.
@@ -459,13 +460,12 @@ pub(crate) fn finality_of(relation: &Relation, keeps_events: bool) -> Finality {
     }
 }
 
-/// Which rows of the optimized `plan` can no longer change, given the same for each of its inputs.
-fn optimized_finality(plan: &LogicalPlan, views: &[ViewInput], keeps_events: bool) -> Finality {
-    let of_table = |scan: &TableScan| match views.iter().find(|view| view.is_read_by(scan)) {
+/// Which rows of the input that `scan` reads can no longer change.
+fn finality_of_scan(scan: &TableScan, views: &[ViewInput], keeps_events: bool) -> Option<Finality> {
+    match views.iter().find(|view| view.is_read_by(scan)) {
         Some(view) => Some(view.finality.clone()),
         None => Input::of(scan).map(|relation| finality_of(&relation, keeps_events)),
-    };
-    PlanFinality::of(plan, &of_table).result
+    }
 }
 
 /// Converts a compile error to a SQL error.

@@ -14,6 +14,8 @@ use daybook_value::calendar::{DAY_MICROS, SECOND_MICROS, civil, days_of_month, d
 
 /// About 60,000 years. No value of the clock gets that far from 1970, so a limit beyond it is never crossed.
 const LIMIT_MAX_US: i64 = 2_000_000_000_000_000_000;
+/// The clock of a log has no earlier value.
+const FIRST_CLOCK_YEAR: i64 = 2025;
 /// A time zone changes its offset at most once within this distance from a time, and by less than this distance.
 const NEAR_US: i64 = 2 * DAY_MICROS;
 
@@ -39,6 +41,17 @@ pub(super) enum ClockOperation {
 }
 
 impl ClockOperation {
+    /// Whether a later input never gives an earlier output.
+    pub fn never_decreases(self) -> bool {
+        match self {
+            Self::AddMicros(_) | Self::Truncate { .. } | Self::TruncateMonths(_) => true,
+            Self::AddMonths(_) => false,
+            Self::ToLocal(zone) | Self::ToInstant(zone) | Self::TruncateInstant { zone, .. } => {
+                zone.offset_spread_us(FIRST_CLOCK_YEAR) == 0
+            }
+        }
+    }
+
     /// Replaces `limits` by their crossings.
     pub fn invert(self, limits: &mut Vec<i64>) {
         let count = limits.len();

@@ -11,25 +11,23 @@
 //! The compiler of views calls [`PlanFinality::of`] for an optimized plan. The same rules apply to a plan as it was
 //! written, to place the filter of `EMIT ON WINDOW CLOSE`, which delays each row until it is final.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
 
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, Filter, LogicalPlan, TableScan, Union};
-use daybook_function::{NOW_FUNCTIONS, STAND_IN};
+use daybook_function::STAND_IN;
 
 use super::Finality;
 use super::joins::{Side, of_join};
 use crate::correlated_subqueries::is_correlated;
+use crate::time::clock::reads_clock;
 use crate::time::emit::AT_ONCE_US;
 use crate::time::{TimeCondition, clock, has_zone};
 use crate::typing::{element, needs_key};
 use crate::walk::plan::{columns, subquery};
-
-/// The functions that read the clock, besides [`NOW_FUNCTIONS`].
-const CLOCK_FUNCTIONS: [&str; 4] = ["today", "current_date", "current_time", "localtime"];
 
 /// The finality of a plan and of the nodes in it.
 pub struct PlanFinality<'a> {
@@ -47,15 +45,23 @@ struct Derivation<'a> {
     tables: Tables<'a>,
     /// Whether the plan has passed the stage `typing`.
     is_typed: bool,
+    /// Whether a filter such as `due <= now()` counts as one that only adds rows.
+    has_timers: bool,
     nodes: HashMap<*const LogicalPlan, Finality>,
 }
 
 impl<'a> PlanFinality<'a> {
     /// Derives the finality of an optimized plan. Any row can change in a table for which `tables` returns `None`.
     pub fn of(plan: &'a LogicalPlan, tables: Tables<'_>) -> Self {
-        let mut derivation = Derivation { tables, is_typed: true, nodes: HashMap::new() };
+        let mut derivation = Derivation { tables, is_typed: true, has_timers: false, nodes: HashMap::new() };
         let result = derivation.of(plan);
         Self { nodes: derivation.nodes, plan: PhantomData, result }
+    }
+
+    /// The finality of the result for a sink that appends it. Unlike [`Self::of`], it uses that the clock never goes back.
+    /// Operators do not, because the layout of their stored state depends on their finality.
+    pub fn for_appends(plan: &LogicalPlan, tables: Tables<'_>) -> Finality {
+        Derivation { tables, is_typed: true, has_timers: true, nodes: HashMap::new() }.of(plan)
     }
 
     /// The finality of a node. `None` for a copy of a node, and inside a recursive query.
@@ -64,7 +70,7 @@ impl<'a> PlanFinality<'a> {
     }
 
     pub(in crate::time) fn of_untyped(plan: &LogicalPlan, tables: Tables<'_>) -> Finality {
-        Derivation { tables, is_typed: false, nodes: HashMap::new() }.of(plan)
+        Derivation { tables, is_typed: false, has_timers: false, nodes: HashMap::new() }.of(plan)
     }
 }
 
@@ -76,7 +82,13 @@ impl Derivation<'_> {
 
         let mut finality = self.by_rule(node);
         if let Some(cause) = other_change_cause(node) {
-            finality = Finality { is_constant: false, ..finality }.unbounded(cause);
+            let is_timer =
+                self.has_timers && matches!(node, LogicalPlan::Filter(own) if clock::stays_true(&own.predicate));
+            let changing = Finality { is_constant: false, ..finality };
+            finality = match is_timer {
+                true => Finality { event_columns: BTreeMap::new(), ..changing.bounded_by(Vec::new()) },
+                false => changing.unbounded(cause),
+            };
         }
         if !finality.event_columns.is_empty() && !self.keeps_event_order(node) {
             finality.event_columns.clear();
@@ -260,6 +272,7 @@ pub(in crate::time) fn has_subquery(node: &LogicalPlan) -> bool {
 
 /// Why the result of a node that reads the clock can change.
 pub(crate) const CLOCK_CAUSE: &str = "a condition on now() can remove rows";
+const CLOCK_VALUE_CAUSE: &str = "a comparison with now() can change the values of a row";
 
 /// Why `node` can change although the inputs that its rule considers do not: it reads the clock, or has a subquery for
 /// which it has no rule.
@@ -267,15 +280,11 @@ fn other_change_cause(node: &LogicalPlan) -> Option<&'static str> {
     match node {
         LogicalPlan::Filter(filter) => reads_clock(&filter.predicate).then_some(CLOCK_CAUSE),
         LogicalPlan::Join(join) if join.filter.as_ref().is_some_and(reads_clock) => Some(CLOCK_CAUSE),
+        LogicalPlan::Projection(own) if own.expr.iter().any(clock::is_in) => Some(CLOCK_VALUE_CAUSE),
+        LogicalPlan::Aggregate(own) if own.aggr_expr.iter().any(clock::is_in) => Some(CLOCK_VALUE_CAUSE),
         LogicalPlan::Projection(_) | LogicalPlan::Sort(_) => None,
         _ => has_subquery(node).then_some("a later row can change the result of a subquery"),
     }
-}
-
-fn reads_clock(condition: &Expr) -> bool {
-    let is_clock = |name: &str| NOW_FUNCTIONS.contains(&name) || CLOCK_FUNCTIONS.contains(&name);
-    let found = condition.exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_clock(call.name()))));
-    found.unwrap_or(true) || clock::is_in(condition)
 }
 
 fn subqueries(value: &Expr) -> Vec<&LogicalPlan> {
