@@ -402,16 +402,19 @@ def test_the_owner_needs_the_rights_to_read_the_causes_and_to_append():
 
 
 def place_orders(store, round_number, expected):
-    """Places orders two hours after those of the round before, and pays every third one. Adds the streams that must get an event to `expected`."""
+    """Places orders, and pays every third one. The others are overdue. Adds the streams that must get an event to `expected`."""
     # The names descend, so a sink that sorted by value would reverse them.
     ids = [9999 - round_number * ORDERS_PER_ROUND - number for number in range(ORDERS_PER_ROUND)]
     paid = ids[::3]
-    for minute, event_type, orders in [(0, "OrderPlaced", ids), (10, "OrderPacked", paid[::2]), (20, "OrderPaid", paid), (30, "OrderPacked", ids)]:
+    for order in ids:
+        data = {"pay_by": "infinity" if order in paid else START.isoformat()}
+        store.append_to_stream(f"order-{order}", events=[NewEvent("OrderPlaced", json.dumps(data).encode())], **ANY)
+    for minute, event_type, orders in [(10, "OrderPacked", paid[::2]), (20, "OrderPaid", paid), (30, "OrderPacked", ids)]:
         for order in orders:
             note(store, f"order-{order}", event_type, 120 * round_number + minute)
 
     expected["OrderReady"] += [f"dispatch-{order}" for order in paid[::2] + paid[1::2]]
-    expected["OrderExpired"] += [f"expiry-{order}" for order in ids if order not in paid]
+    expected["OrderExpired"] += [f"order-{order}" for order in ids if order not in paid]
 
 
 def receive(store, event_type, received, count):
@@ -429,8 +432,6 @@ def process_orders_with_kills(kills):
         leader = cluster.settle()[0]
         project = Project(leader, "")
         shutil.copytree(ORDERS, project.path, dirs_exist_ok=True)
-        # The events have past times, so they would be late if the watermark followed the clock during an election.
-        project.edit("idle = '1 minute'", "idle = '1 day'", "events.sql")
         leader.run("apply", project.path)
 
         for round_number in range(kills):
@@ -445,15 +446,16 @@ def process_orders_with_kills(kills):
                 # The other kills happen at once, often before the sinks have appended the events of the round.
                 if round_number % 2:
                     receive(store, "OrderReady", received["OrderReady"], counts["OrderReady"] + 1)
-                    receive(store, "OrderExpired", received["OrderExpired"], counts["OrderExpired"])
+                    receive(store, "OrderExpired", received["OrderExpired"], counts["OrderExpired"] + 1)
             leader.kill()
             leader = cluster.settle()[0]
 
         with KurrentDBClient(url_of(leader)) as store:
-            note(store, "order-0", "OrderPlaced", 120 * kills)
             for event_type, streams in expected.items():
                 receive(store, event_type, received[event_type], len(streams))
-                assert [event.stream_name for event in received[event_type]] == streams, received[event_type]
+                # A sink with if_unchanged orders only the events of each stream.
+                order = sorted if event_type == "OrderExpired" else list
+                assert order(event.stream_name for event in received[event_type]) == order(streams), received[event_type]
 
         carriers = [json.loads(event.data)["carrier"] for event in received["OrderReady"]]
         assert carriers == ["post"] * (len(carriers) // 2) + ["courier"] * (len(carriers) // 2), carriers
@@ -466,14 +468,13 @@ def expect_equal_members(cluster, received):
     for sink in ("dispatch", "expire"):
         sql(leader, f"WAIT FOR SINK {sink}")
     states = sql(leader, "SELECT stream, order_state(type ORDER BY version) FROM events('order') GROUP BY stream ORDER BY stream")
-    unpaid = sorted((event.stream_name.replace("expiry", "order"),) for event in received["OrderExpired"])
 
     for member in cluster.members:
         for event_type, events in received.items():
             ids = sql(member, f"SELECT id FROM events() WHERE type = '{event_type}' ORDER BY position")
             assert ids == [(str(event.id),) for event in events], f"{member} has {len(ids)} of {len(events)} events {event_type}"
         assert sql(member, "SELECT * FROM order_states ORDER BY stream") == states, f"{member} has other states"
-        assert sorted(sql(member, "SELECT stream FROM unpaid")) == unpaid, f"{member} has other unpaid orders"
+        assert not sql(member, "SELECT stream FROM unpaid"), f"{member} has unpaid orders that have not expired"
 
 
 def test_the_orders_example_passes_its_tests():

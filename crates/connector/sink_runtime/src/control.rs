@@ -269,7 +269,8 @@ impl Environment {
             .sinks()
             .filter(|other| other.name != sink.name && other.written_topic() == sink.written_topic());
 
-        if others.any(|other| mode == SinkMode::Upsert || !SinkPlanner::appends(other, &definitions))
+        let appends = |other: &SinkDefinition| other.appends_events() || SinkPlanner::appends(other, &definitions);
+        if others.any(|other| mode == SinkMode::Upsert && !sink.appends_events() || !appends(other))
             || definitions
                 .all()
                 .filter_map(|view| changelog_of(view))

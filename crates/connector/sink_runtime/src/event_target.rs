@@ -20,6 +20,8 @@
 //! two values of `cause_position`. If one value has too many rows for that, the position records it, and the sink fails
 //! instead of applying the rule.
 //!
+//! A sink with the option `if_unchanged` has no such batches; see `conditional`.
+//!
 //! An *erasure* removes the records of a key, and must also remove the events that they have caused. Two invariants
 //! ensure that:
 //!
@@ -28,6 +30,7 @@
 //!   `causes`.
 
 mod causes;
+mod conditional;
 mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +47,9 @@ use daybook_connector_api::sink::{
     BatchRefusals, Delivery, Epoch, RefusedRow, SinkBatch, SinkPosition, Target, TargetError, last_group_start,
 };
 use daybook_connector_statements::sink::SinkDefinition;
-use daybook_connector_statements::sink::events::{CATEGORY_OPTION, CAUSE_POSITION_COLUMN, CYCLE_OPTION};
+use daybook_connector_statements::sink::events::{
+    CATEGORY_OPTION, CAUSE_POSITION_COLUMN, CONDITION_OPTION, CYCLE_OPTION,
+};
 use daybook_handle::{Located, ShardClient};
 use daybook_record::event::{StreamName, push};
 use daybook_record::{BatchBuilder, Compression, partition_of_key};
@@ -56,6 +61,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use self::causes::{CAUSE_TOPIC_OPTION, Causes, check_cause_topic};
+pub(crate) use self::conditional::ConditionalTarget;
 pub(crate) use self::rows::check_columns;
 use self::rows::{DerivedEvent, EventRows};
 use crate::cycles::CycleCheck;
@@ -64,7 +70,7 @@ use crate::progress::{DeliveryProgress, SinkLog, from_json, to_json};
 use crate::runner::Environment;
 use crate::topic_target::{COMMIT_ENTRY_BYTES_MAX, deleted, derived_from};
 
-pub(crate) const OPTIONS: &[&str] = &[CATEGORY_OPTION, CAUSE_TOPIC_OPTION, CYCLE_OPTION];
+pub(crate) const OPTIONS: &[&str] = &[CATEGORY_OPTION, CAUSE_TOPIC_OPTION, CONDITION_OPTION, CYCLE_OPTION];
 
 /// The same as those of a topic that the first append of a client creates.
 const TOPIC_CONFIGS: [(&str, &str); 2] = [("daybook.streams", "true"), ("retention.ms", "-1")];
@@ -72,6 +78,7 @@ const TOPIC_CONFIGS: [(&str, &str); 2] = [("daybook.streams", "true"), ("retenti
 const BATCH_ROWS_MAX: usize = 2048;
 /// Events are gathered into record batches of about this size, which Kafka's consumers fetch by default.
 const RECORD_BATCH_BYTES: usize = 512 * 1024;
+const LOST_VIEW: &str = "the sink has lost its view; drop the sink and create it again";
 const TOMBSTONED: &str = "its stream was permanently deleted, so the row can only be skipped";
 
 /// The event of a row, or why it has none. `Ok(None)` stands for a row whose cause was erased.
@@ -171,19 +178,24 @@ impl EventTarget {
         sink: &SinkDefinition,
         plan: &SinkPlan,
     ) -> Result<Self, Fault> {
-        let SinkFeed::Growing(input) = &plan.feed else {
-            return Err(TargetError::invalid("the sink has lost its view; drop the sink and create it again").into());
+        let view = match &plan.feed {
+            SinkFeed::Growing(input) => input.view.clone(),
+            SinkFeed::View(input) => input.view.clone(),
+            _ => return Err(TargetError::invalid(LOST_VIEW).into()),
         };
-        let view = input.view.clone();
         let inputs = derived_from(&log.shard, plan);
 
         let topic = prepare(&log.shard, sink, &plan.topics).await?;
         let cycles = CycleCheck::begin(environment, &sink.name)?;
 
         let definitions = environment.views.definitions();
-        let binding = definitions.get(&sink.view_name()).map(|view| Binding::of(view)).ok_or(Fault::Incomplete)?;
-        let bound_at = Some(binding.bound_at());
-        let state = binding.origin.ok_or(Fault::Incomplete)?.state;
+        // A conditional sink compares each row with the tags, whichever state has computed it.
+        let (bound_at, state) = if sink.appends_conditionally() {
+            Default::default()
+        } else {
+            let binding = definitions.get(&sink.view_name()).map(|view| Binding::of(view)).ok_or(Fault::Incomplete)?;
+            (Some(binding.bound_at()), binding.origin.ok_or(Fault::Incomplete)?.state)
+        };
         Ok(Self {
             has_one_cause: environment.views.sink_planner().rows_have_one_cause(sink)?,
             log,
@@ -317,9 +329,12 @@ impl EventTarget {
         Ok(is_tombstoned)
     }
 
-    /// Turns the pending events into the command that appends them. A new record batch begins whenever the partition
+    /// Turns `events` into the command that appends them if their streams are in the `expected` states. A new record batch begins whenever the partition
     /// changes, so that positions have the order of the rows too.
-    fn take_events(&mut self) -> Result<AppendEvents, Fault> {
+    fn append_command<'e>(
+        &self,
+        events: impl Iterator<Item = (&'e DerivedEvent, ExpectedVersion)>,
+    ) -> Result<AppendEvents, Fault> {
         let topic = self.topic()?;
         refuse_validating_topic(&topic)?;
         let now = self.log.shard.record_time();
@@ -327,10 +342,10 @@ impl EventTarget {
         let mut streams = Vec::new();
         let mut listed = BTreeSet::new();
         let mut builders = Vec::<(PartitionId, BatchBuilder)>::new();
-        for DerivedEvent { stream, event, .. } in std::mem::take(&mut self.pending) {
+        for (DerivedEvent { stream, event, .. }, expected) in events {
             if listed.insert(stream.clone()) {
                 let name = Bytes::from(stream.to_string());
-                streams.push(StreamCheck { topic: topic.id, name, expected: ExpectedVersion::Any });
+                streams.push(StreamCheck { topic: topic.id, name, expected });
             }
 
             let partition =
@@ -339,7 +354,7 @@ impl EventTarget {
                 builders.push((partition, BatchBuilder::new(Compression::None)));
             }
             let (_, batch) = builders.last_mut().expect("one was pushed if there was none");
-            push(batch, now, Some(stream.as_str()), &event);
+            push(batch, now, Some(stream.as_str()), event);
         }
 
         if builders.iter().map(|(_, batch)| batch.bytes()).sum::<usize>() > COMMIT_ENTRY_BYTES_MAX {
@@ -440,7 +455,9 @@ impl Target for EventTarget {
         let change = if self.pending.is_empty() {
             SinkChange::Append { epoch, position, batches: Vec::new() }
         } else {
-            SinkChange::AppendEvents { epoch, position, read_at, events: self.take_events()? }
+            let pending = std::mem::take(&mut self.pending);
+            let events = self.append_command(pending.iter().map(|event| (event, ExpectedVersion::Any)))?;
+            SinkChange::AppendEvents { epoch, position, read_at, events }
         };
         self.log.update(change).await?;
         Ok(())

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use daybook_command::{SinkChange, UpdateSink};
+use daybook_command::{SinkChange, SinkRefusal, UpdateSink};
 use daybook_connector_api::sink::{
     Epoch, Origin, ParkedAppend, ParkedAppends, SinkPosition, TargetError, TargetGroup, TargetKind, WriteVersion,
 };
@@ -171,9 +171,14 @@ impl SinkLog {
             return changelog.update(&self.shard, change);
         }
 
+        Ok(self.propose(change).await??)
+    }
+
+    /// Like [`Self::update`], for a caller that handles a refusal. The sink must not be a changelog.
+    pub async fn propose(&self, change: SinkChange) -> Result<Result<u64, SinkRefusal>, Fault> {
         let applied = self.shard.propose(UpdateSink { sink: self.name.clone(), created: self.created, change }).await?;
         self.shard.wait_applied(applied.lsn).await;
-        Ok(applied.answer?)
+        Ok(applied.answer)
     }
 
     /// Adds to the recent errors. [`Self::report`] stores them.

@@ -48,7 +48,7 @@ use daybook_view::{DraftError, OwnerVerdict, SinkFeed, SinkPlan, Views, changelo
 use tokio::sync::mpsc;
 
 pub(crate) use self::planning::connect;
-use crate::event_target::EventTarget;
+use crate::event_target::{ConditionalTarget, EventTarget};
 use crate::fault::{Fault, INCOMPLETE, check_owner_rights};
 use crate::incomplete_tables::{CapturedTopics, check_captured_rows, check_complete};
 use crate::local_claims::LocalPaths;
@@ -320,6 +320,9 @@ impl Runner {
         let local_paths = LocalPaths::expect_claims(&log.shard, &self.sink, kind, &plans, &mut specs)?;
         let target = match kind {
             Some(kind) => connect(kind, specs).await?,
+            None if self.sink.appends_conditionally() => {
+                SeparateTargets::of_one(Box::new(ConditionalTarget::connect(&environment, log, &self.sink).await?))
+            }
             None if self.sink.appends_events() => {
                 let target = EventTarget::connect(&environment, log, &self.sink, &plans[0]).await?;
                 SeparateTargets::of_one(Box::new(target))

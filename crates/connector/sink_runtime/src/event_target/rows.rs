@@ -6,10 +6,14 @@
 //! event that it has appended before. A sink writes only to the streams of one *category*, such as `order-…`, which
 //! share a topic.
 
+use arrow::array::RecordBatch;
+use arrow::compute::sort_to_indices;
 use arrow::datatypes::Schema;
+use arrow::error::ArrowError;
 use bytes::{Bytes, BytesMut};
 use daybook_catalog::Topic;
 use daybook_connector_api::sink::{SinkBatch, TargetError};
+use daybook_connector_statements::sink::SinkDefinition;
 use daybook_connector_statements::sink::events::{CAUSE_POSITION_COLUMN, ORDINAL_COLUMN, STREAM_COLUMN};
 use daybook_record::event::{EVENT_BYTES_MAX, NewEvent, StreamName, header};
 use daybook_text::{SqlError, sqlstate};
@@ -53,7 +57,12 @@ pub(super) struct DerivedEvent {
 }
 
 /// Fails unless `schema` has the required columns and no unknown ones, each with a suitable type.
-pub(crate) fn check_columns(schema: &Schema) -> Result<(), SqlError> {
+pub(crate) fn check_columns(sink: &SinkDefinition, schema: &Schema) -> Result<(), SqlError> {
+    if sink.appends_conditionally() && schema.index_of(ORDINAL_COLUMN).is_ok() {
+        return Err(SqlError::invalid_parameter("a sink with if_unchanged cannot have the column \"ordinal\"")
+            .with_hint("it decides again after each event of a stream, so let the row of a later event require the earlier one"));
+    }
+
     let missing = COLUMNS.iter().find(|(name, _, is_required)| *is_required && schema.index_of(name).is_err());
     if let Some((name, ..)) = missing {
         let message = format!("a sink INTO EVENTS needs the column \"{name}\"");
@@ -151,6 +160,12 @@ impl<'b> EventRows<'b> {
         write_json(&mut out, cells, row, Zone::named("UTC")).map_err(|error| format!("column {name}: {error}"))?;
         Ok(Some(String::from_utf8_lossy(&out).into_owned()))
     }
+}
+
+/// The indexes of `rows` in the order of their causes.
+pub(super) fn by_cause_position(rows: &RecordBatch) -> Result<Vec<usize>, ArrowError> {
+    let positions = rows.column(rows.schema_ref().index_of(CAUSE_POSITION_COLUMN)?);
+    Ok(sort_to_indices(positions, None, None)?.values().iter().map(|row| *row as usize).collect())
 }
 
 fn null_in(column: &str) -> String {

@@ -132,7 +132,7 @@ impl Environment {
         CheckSchedule::new(options, plans.len()).map_err(Fault::from)?;
 
         if sink.appends_events() {
-            plans.iter().try_for_each(|plan| event_target::check_columns(plan.keys.schema()))?;
+            plans.iter().try_for_each(|plan| event_target::check_columns(sink, plan.keys.schema()))?;
         }
 
         let options = TargetOptions(options.values().clone());

@@ -15,6 +15,9 @@ const KIND: &str = "events";
 pub const CATEGORY_OPTION: &str = "category";
 /// With the value `true`, what the sink writes may reach its own input. A sink `INTO TOPIC` has this option too.
 pub const CYCLE_OPTION: &str = "allow_cycle";
+/// With the value `true`, the sink is *conditional*: it appends the event of a row only if its stream has not changed since
+/// the query has computed that row.
+pub const CONDITION_OPTION: &str = "if_unchanged";
 /// The name of the stream. It is the key of the sink, so a row that is refused and set aside (*parked*) holds back the
 /// later events of its stream.
 pub const STREAM_COLUMN: &str = "stream";
@@ -29,6 +32,11 @@ impl SinkDefinition {
     /// Whether it is a sink `INTO EVENTS`.
     pub fn appends_events(&self) -> bool {
         self.kind == KIND
+    }
+
+    /// Whether it is a conditional sink `INTO EVENTS`. It reads its query like a sink of upserts, but only adds events.
+    pub fn appends_conditionally(&self) -> bool {
+        self.appends_events() && self.requires_upserts()
     }
 
     /// Whether it has `allow_cycle = 'true'`.
@@ -48,12 +56,23 @@ impl SinkDefinition {
         }
         SinkOptions::from_iter(&self.options).flag(CYCLE_OPTION, false)?;
 
-        let key = vec![STREAM_COLUMN.to_owned()];
-        if self.requires_upserts() || self.key.as_ref().is_some_and(|given| *given != key) {
-            return Err(SqlError::invalid_parameter("a sink INTO EVENTS always appends, and its key is the stream")
-                .with_hint("remove the options mode and key"));
+        let (mode, key) = match SinkOptions::from_iter(&self.options).flag(CONDITION_OPTION, false)? {
+            true => (SinkMode::Upsert, IDENTIFYING_COLUMNS.map(str::to_owned).into()),
+            false => (SinkMode::Append, vec![STREAM_COLUMN.to_owned()]),
+        };
+        if self.mode.as_ref().is_some_and(|given| *given != mode)
+            || self.key.as_ref().is_some_and(|given| *given != key)
+        {
+            return Err(SqlError::invalid_parameter("a sink INTO EVENTS always appends, and chooses its key itself")
+                .with_hint(
+                    "remove the options mode and key; to change if_unchanged, drop the sink and create it again",
+                ));
         }
-        self.mode = Some(SinkMode::Append);
+        if mode == SinkMode::Upsert && self.skips_load() {
+            return Err(SqlError::invalid_parameter("a sink with if_unchanged cannot have load = 'false'")
+                .with_hint("omit the earlier rows in the query, for example with a condition on their time"));
+        }
+        self.mode = Some(mode);
         self.key = Some(key);
         Ok(())
     }

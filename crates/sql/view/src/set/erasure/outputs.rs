@@ -271,7 +271,7 @@ pub(super) fn outputs<'s>(views: &Views, survey: &'s Survey) -> Vec<Output<'s>> 
             None => BTreeSet::from([views.shard().sink(sink.name.clone()).needed?.topic]),
         };
 
-        let upserts = view.is_some() && !sink.requires_appends();
+        let upserts = view.is_some() && !sink.requires_appends() && !sink.appends_events();
         let topic = sink.written_topic().filter(|_| upserts).and_then(find);
         let id = topic.as_ref().map_or(sink.id, |(topic, _)| topic.0);
         let remains = remains(survey, sink, upserts);
@@ -338,7 +338,8 @@ impl Output<'_> {
     /// Whether the output only adds rows to its target, and so cannot replace earlier ones.
     pub fn appends(&self) -> bool {
         self.view.is_none() && !self.definition.is_scheduled()
-            || !self.is_changelog() && self.definition.sink().is_ok_and(SinkDefinition::requires_appends)
+            || !self.is_changelog()
+                && self.definition.sink().is_ok_and(|sink| sink.requires_appends() || sink.appends_events())
     }
 
     /// Whether it is a sink with `load = 'false'`.

@@ -36,12 +36,13 @@ pub(super) fn append_keys(sink: &SinkDefinition, shape: &Shape) -> Result<RowKey
     if let Some(cause) = shape.change_cause().filter(|_| sink.appends_events()) {
         let message = format!("an event cannot be taken back, so its sink needs a result that only grows, but {cause}");
         let hint = "for a fold, read events('topic') with OVER (PARTITION BY stream ORDER BY version); for windows, \
-                    lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE";
+                    lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; for a timer, write \
+                    time + INTERVAL '1 day' <= now(); for a decision that later events can cancel, set if_unchanged = 'true'";
         return Err(SqlError::unsupported(message).with_hint(hint));
     }
     if let Some(cause) = shape.change_cause() {
-        let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; otherwise \
-                    use upserts, or write a changelog topic and append FROM TOPIC";
+        let hint = "for windows, lookups, outer joins and first rows, end the query with EMIT ON WINDOW CLOSE; for a \
+                    timer, write time + INTERVAL '1 day' <= now(); otherwise use upserts, or write a changelog topic and append FROM TOPIC";
         let message = format!("mode = 'append' needs a result that only grows, but {cause}");
         return Err(SqlError::unsupported(message).with_hint(hint));
     }

@@ -3,12 +3,13 @@
 //! Such a sink appends the rows of a query as new events. An *erasure* of a stream, which deletes a person's data,
 //! removes the derived events that name it in their column `cause`. That removes all its data only if no other event
 //! was computed from the stream. A query with state usually gives no such guarantee, but a fold with
-//! `OVER (PARTITION BY stream ORDER BY version)` does, because it never combines the events of two streams.
+//! `OVER (PARTITION BY stream ORDER BY version)` does, because it never combines the events of two streams. So do
+//! `GROUP BY stream`, and `EXISTS` with equal streams.
 //!
 //! The check follows the column `cause` from the result down to `events('topic')`. It answers no for every operator that it
 //! does not know, and the report of the erasure then says that data can remain.
 
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Expr, JoinType, LogicalPlan};
 use daybook_query::is_barrier;
 use daybook_table::Relation;
 
@@ -37,6 +38,20 @@ fn is_only_stream(plan: &LogicalPlan, column: usize) -> bool {
             column < window.input.schema().fields().len()
                 && is_only_stream(&window.input, column)
                 && window.window_expr.iter().all(|call| is_partitioned_by_stream(call, &window.input))
+        }
+        LogicalPlan::Join(join) => {
+            let is_stream = |(left, right): &(Expr, Expr)| {
+                copies_only_stream(left, &join.left) && copies_only_stream(right, &join.right)
+            };
+            let returned = match join.join_type {
+                JoinType::LeftSemi | JoinType::LeftAnti => &join.left,
+                JoinType::RightSemi | JoinType::RightAnti => &join.right,
+                _ => return false,
+            };
+            join.on.iter().any(is_stream) && is_only_stream(returned, column)
+        }
+        LogicalPlan::Aggregate(groups) => {
+            groups.group_expr.get(column).is_some_and(|key| copies_only_stream(key, &groups.input))
         }
         _ => false,
     }
