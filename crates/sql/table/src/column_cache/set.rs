@@ -127,7 +127,16 @@ impl ChunkSet {
     ///
     /// With the option `is_immediate`, which only tests set, the calling thread does the work. So request before
     /// calling [`Self::chunks`], and hold no lock.
-    pub fn request(&self, mut work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static) {
+    pub fn request(&self, work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static) {
+        self.request_after(super::worker::REQUEST_DELAY, work);
+    }
+
+    /// Like [`Self::request`], for a caller that knows when the work is due.
+    pub fn request_after(
+        &self,
+        delay: Duration,
+        mut work: impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + Send + 'static,
+    ) {
         if self.0.options.is_immediate {
             let _working = self.0.immediate_work.lock();
             while !self.is_deleted()
@@ -136,7 +145,7 @@ impl ChunkSet {
         } else if self.accepts_work()
             && let Some(cache) = self.0.cache.upgrade()
         {
-            cache.worker.add(self.clone(), Box::new(work));
+            cache.worker.add(self.clone(), Box::new(work), delay);
         }
     }
 

@@ -22,7 +22,7 @@ use crate::column_cache::{CacheError, CachedRelation, ChunkSet};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The statement whose scan has requested a chunk is still running, and needs the processor and the disk. If it changes
 /// the rows, the chunk would also be outdated at once.
-const REQUEST_DELAY: Duration = Duration::from_millis(500);
+pub(super) const REQUEST_DELAY: Duration = Duration::from_millis(500);
 /// Lowers the priority of the thread, to about a tenth of the share that the other threads of the process get.
 const NICE_INCREMENT: i32 = 10;
 /// The stack of the thread. It is large because decoding a nested value is recursive.
@@ -76,12 +76,12 @@ impl Worker {
         thread.spawn(move || worker.run(&cache)).map(std::mem::forget)
     }
 
-    pub fn add(&self, set: ChunkSet, work: Work) {
+    pub fn add(&self, set: ChunkSet, work: Work, delay: Duration) {
         let relation = set.identity().relation.clone();
         let mut queue = self.queue.lock();
 
         // The set keeps its turn.
-        let due = Instant::now() + REQUEST_DELAY;
+        let due = Instant::now() + delay;
         let due = queue.jobs.get(&relation).map_or(due, |earlier| earlier.due.min(due));
         let _earlier = queue.jobs.insert(relation, Job { set, work, due });
         drop(queue);

@@ -17,10 +17,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use daybook_table::column_cache::{CachedRelation, ChunkSet, SearchIndex, SetIdentity, WorkStatus};
+use daybook_table::column_cache::{CacheError, CachedRelation, ChunkSet, SearchIndex, SetIdentity, WorkStatus};
 
 use crate::relation::StoredRelation;
 use crate::relation::links::Role;
@@ -90,7 +90,8 @@ impl RelationChunks {
 
         if has_begun && let Some(set) = self.cache_files(shared) {
             self.ranges.lock().load.observe(rows, size.bytes, Instant::now());
-            self.request(shared, &set);
+            // The work itself waits for the end of the load.
+            set.request_after(Duration::ZERO, self.next_work(shared));
         }
     }
 
@@ -152,12 +153,19 @@ impl RelationChunks {
     }
 
     fn request(self: &Arc<Self>, shared: &Arc<StoredRelation>, set: &ChunkSet) {
+        set.request(self.next_work(shared));
+    }
+
+    fn next_work(
+        self: &Arc<Self>,
+        shared: &Arc<StoredRelation>,
+    ) -> impl FnMut(&ChunkSet) -> Result<WorkStatus, CacheError> + use<> {
         let chunks = Arc::downgrade(self);
         let shared = Arc::downgrade(shared);
-        set.request(move |set| match chunks.upgrade().zip(shared.upgrade()) {
+        move |set| match chunks.upgrade().zip(shared.upgrade()) {
             Some((chunks, shared)) => chunks.work(&shared, set),
             None => Ok(WorkStatus::Done),
-        });
+        }
     }
 
     /// `None` if the relation cannot use the cache now. That includes rows which may have an erased record.

@@ -133,7 +133,10 @@ impl NetChanges {
             }
         }
 
-        let mut changes = Self::default();
+        drop(indexes);
+        let with_room =
+            |sign: i64| Vec::with_capacity(sums.iter().filter(|(_, _, weight)| weight.signum() == sign).count());
+        let mut changes = Self { added: with_room(1), removed: with_room(-1) };
         for (row, segment, weight) in sums.into_iter().filter(|(_, _, weight)| *weight != 0) {
             let row = segment.map_or_else(|| Bytes::copy_from_slice(row), |segment| segment.slice_ref(row));
             let list = if weight > 0 { &mut changes.added } else { &mut changes.removed };

@@ -8,10 +8,12 @@
 
 use std::time::{Duration, Instant};
 
-/// How long the growth of a table is observed. The smaller the table, the less work is lost if its load continues after all.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
+/// How long a table must stop growing. The smaller it is, the less work is lost if its load continues after all.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
-const BYTES_PER_PAUSE_MS: u64 = 128 << 10;
+const BYTES_PER_PAUSE_MS: u64 = 512 << 10;
+/// After the end of a load, the pause for the next one is at least this many times as long.
+const PAUSE_GROWTH: u32 = 4;
 /// A load adds at least this fraction of the earlier rows. A table that grows steadily is therefore written only a few times.
 const LOAD_DIVISOR: usize = 4;
 /// A load has ended if the table grows by less than this fraction during a pause.
@@ -41,7 +43,7 @@ pub(crate) enum LoadState {
 
 impl Load {
     pub fn new(rows: usize) -> Self {
-        Self { rows_before: rows, pause: None, pause_length: PAUSE_MAX, is_ascending: false, is_filling: false }
+        Self { rows_before: rows, pause: None, pause_length: PAUSE_MIN, is_ascending: false, is_filling: false }
     }
 
     /// Whether the table, which has `rows` rows now, has gained many. They must be at least `added_min`.
@@ -53,7 +55,7 @@ impl Load {
     /// Begins a pause, after which [`Self::state`] checks whether the table has still grown. It has `bytes` now.
     pub fn observe(&mut self, rows: usize, bytes: u64, now: Instant) {
         let is_ascending = self.is_ascending || self.pause.is_none();
-        let pause_length = Duration::from_millis(bytes / BYTES_PER_PAUSE_MS).clamp(PAUSE_MIN, PAUSE_MAX);
+        let pause_length = Duration::from_millis(bytes / BYTES_PER_PAUSE_MS).clamp(self.pause_length, PAUSE_MAX);
         *self = Self { is_ascending, pause: Some((now, rows)), pause_length, ..Self::new(rows) };
     }
 
@@ -89,10 +91,10 @@ impl Load {
         } else if rows > earlier_rows + earlier_rows / ENDED_DIVISOR {
             self.rows_before = rows;
             self.pause = Some((now, rows));
-            self.pause_length = (2 * self.pause_length).min(PAUSE_MAX);
             LoadState::Running
         } else {
-            *self = Self { is_filling: true, ..Self::new(rows) };
+            let pause_length = (PAUSE_GROWTH * self.pause_length).min(PAUSE_MAX);
+            *self = Self { is_filling: true, pause_length, ..Self::new(rows) };
             LoadState::Ended
         }
     }

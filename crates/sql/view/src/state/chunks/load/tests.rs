@@ -47,11 +47,13 @@ fn a_large_table_needs_a_large_load_unless_it_was_emptied() {
 }
 
 #[test]
-fn the_load_of_a_small_table_ends_sooner_unless_it_continues() {
+fn the_load_of_a_small_table_ends_sooner_unless_an_earlier_one_has_ended() {
     let start = Instant::now();
     let mut load = Load::new(0);
     load.observe(100, 1, start);
+    assert_eq!(load.state(100, start + PAUSE_MIN), LoadState::Ended);
+
+    load.observe(200, 2, start);
     assert_eq!(load.state(200, start + PAUSE_MIN), LoadState::Running);
-    assert_eq!(load.state(200, start + 2 * PAUSE_MIN), LoadState::Running);
-    assert_eq!(load.state(200, start + 3 * PAUSE_MIN), LoadState::Ended);
+    assert_eq!(load.state(200, start + PAUSE_GROWTH * PAUSE_MIN), LoadState::Ended);
 }
