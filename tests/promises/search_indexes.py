@@ -1,9 +1,11 @@
 """An index for search changes no answer: a server with such indexes agrees with one that has no column cache."""
 
 import contextlib
+import random
 
 from deployment import Deployment
-from harness import wait_until
+from harness import long_tier, wait_until
+from three_members import running_cluster, sql
 
 SCHEMA = [
     "CREATE TABLE notes (id int PRIMARY KEY, tenant int, body text, words tsvector, tags text[], numbers int[], meta jsonb, place vector(3))",
@@ -115,6 +117,50 @@ def test_an_erasure_removes_a_word_from_the_files_of_an_index():
         app.sql("ERASE FROM notes WHERE id > 1000")
         app.wait_for_rows("SELECT count(*) FROM daybook.erasures WHERE state = 'waiting'", [(0,)])
         wait_until("no file has the word", lambda: has_word() is False)
+
+
+def test_the_breadth_applies_to_a_query_that_was_planned_earlier():
+    with Deployment(settings={"sql.column_cache_test_rows": 1000}) as app, app.connect() as session:
+        session.execute("CREATE TABLE points (id int PRIMARY KEY, place vector(24))")
+        session.execute("INSERT INTO points SELECT n, array_agg(sin(n * n * d + d) ORDER BY d)::vector FROM generate_series(1, 1000) n, generate_series(1, 24) d GROUP BY n")
+        session.execute("CREATE INDEX ON points USING hnsw (place vector_l2_ops)")
+        wait_for_indexes(app)
+
+        rng = random.Random(1)
+        queries = [f"SELECT id FROM points ORDER BY place <-> '{[rng.uniform(-1, 1) for _ in range(24)]}' LIMIT 1" for _ in range(20)]
+        answers = []
+        for breadth in [1000, 1, 1000]:
+            session.execute(f"SET hnsw.ef_search = {breadth}")
+            answers.append([session.execute(query).fetchall() for query in queries])
+        assert answers[0] != answers[1] and answers[0] == answers[2]
+
+
+def test_an_index_is_refused_until_all_members_can_read_it():
+    with Deployment(settings={"cluster.rules_max": 7}) as app:
+        app.sql("CREATE TABLE notes (id int PRIMARY KEY, meta jsonb)")
+        assert "upgrade" in str(app.refusal("CREATE INDEX ON notes USING gin (meta)"))
+
+
+@long_tier
+def test_each_member_answers_equally_after_changes_and_elections():
+    settings = {"sql.column_cache_test_rows": 100, "cluster.election_timeout_ms": 1500}
+    with Deployment(settings={"sql.column_cache_bytes_max": 0}) as plain, running_cluster(settings) as cluster:
+        plain.sql(*SCHEMA)
+        for statement in [*SCHEMA, *(f"CREATE INDEX ON {index}" for index in INDEXES)]:
+            sql(cluster.settle()[0], statement)
+
+        for statements in CHANGES:
+            plain.sql(*statements)
+            leader = cluster.settle()[0]
+            for statement in statements:
+                sql(leader, statement)
+            leader.kill()
+            cluster.settle()
+            for member in cluster.members:
+                wait_until(f"the indexes of {member}", lambda own=member: sql(own, "SELECT min(coverage) FROM daybook.indexes") == [(1.0,)])
+                for query in SEARCHES + NEAREST:
+                    order = list if query in NEAREST else sorted
+                    assert order(sql(member, query)) == order(plain.sql(query)), (member, query)
 
 
 @contextlib.contextmanager

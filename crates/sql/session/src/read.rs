@@ -272,6 +272,7 @@ impl Reader<'_> {
         let reading = Reading {
             shared: &self.privileges.shared,
             at: self.at,
+            settings: self.settings,
             lsn: checked.lsn,
             now_ms: self.now_ms,
             sends_reports,

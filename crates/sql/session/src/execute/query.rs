@@ -438,8 +438,14 @@ pub(super) fn short_rows_now(
         return None;
     }
 
-    let reading =
-        Reading { shared: &session.shared, at: &session.at, lsn, now_ms: session.now_ms(), sends_reports: false };
+    let reading = Reading {
+        shared: &session.shared,
+        at: &session.at,
+        settings: &session.settings,
+        lsn,
+        now_ms: session.now_ms(),
+        sends_reports: false,
+    };
     let rows = client_rows(session, planned, short.rows_now(reading, parameters).ok()?)?;
     session.last_lsn = Some(lsn);
     session.reads.note(planned, lsn);

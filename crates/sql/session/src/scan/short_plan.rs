@@ -57,6 +57,7 @@ pub(crate) use self::refusal::Refusal;
 use self::subquery::Query;
 use crate::context::engine_context::EngineContext;
 use crate::context::read_at::ReadAt;
+use crate::context::settings::Settings;
 use crate::scan::computed::Computed;
 
 /// The budget of one execution: the rows that it reads, and that its joins make.
@@ -86,6 +87,7 @@ pub(crate) struct ShortPlan {
 pub(crate) struct Reading<'a> {
     pub shared: &'a Arc<EngineContext>,
     pub at: &'a Arc<ReadAt>,
+    pub settings: &'a Settings,
     pub lsn: Lsn,
     /// The time of the transaction, if it has one.
     pub now_ms: Option<i64>,

@@ -117,8 +117,7 @@ impl NearestRows {
             return None;
         }
 
-        let breadth =
-            at.settings.lock().as_ref().and_then(|settings| settings.get("hnsw.ef_search").ok()?.parse().ok());
+        let breadth = run.reading.settings.get("hnsw.ef_search").ok().and_then(|value| value.parse().ok());
         let nearest = Nearest {
             schema: &view.schema(),
             column: self.column,
