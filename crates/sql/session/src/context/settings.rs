@@ -86,7 +86,7 @@ const fn reported(name: &'static str, default: &'static str, kind: Kind, about: 
 const ROWS: &[Row] = &[
     row(
         "hnsw.ef_search",
-        "40",
+        "100",
         Kind::Integer { min: 1, max: 1000 },
         "How many near vectors a search in an hnsw index keeps. With more, it is slower and misses fewer.",
     ),
