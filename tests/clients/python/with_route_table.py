@@ -90,6 +90,7 @@ ROUTES = [
     ("DELETE", "/groups/{group}", ("delete --group routes",)),
     *(("GET", "/subscriptions/{stream}/{group}" + part, CONSUME) for part in ["", "/parked"]),
     ("POST", "/subscriptions/{stream}/{group}/replay", CONFIGURE, {}),
+    ("PUT", "/subscriptions/{stream}/{group}/backoff", CONFIGURE, {"first_ms": 0}),
     ("GET", "/users", MONITOR),
     ("POST", "/users", OPERATE, {"name": "routes", "password": "first"}),
     ("POST", "/users/alter", OPERATE, {"name": "routes", "password": "second"}),
