@@ -70,6 +70,7 @@ fn settings() -> impl Strategy<Value = Settings> {
                 max_subscriber_count,
             ] = counts;
             Settings {
+                backoff: None,
                 resolve_links,
                 start_from,
                 extra_statistics,

@@ -56,6 +56,7 @@ fn policy() -> impl Strategy<Value = Policy> {
     let checkpoints = (0u64..4, 0u64..6, prop::option::of(0u64..200));
     (strategy, prop::option::of(50u64..200), limits, checkpoints).prop_map(
         |(strategy, hold_ms, (live, history, flight, retries_max, departure_may_park), (min, max, after))| Policy {
+            backoff: daybook_queues::delivery::Backoff::NONE,
             strategy,
             hold_ms,
             retries_max,
