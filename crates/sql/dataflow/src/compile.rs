@@ -173,7 +173,8 @@ impl Compiler<'_> {
             }
             LogicalPlan::Aggregate(aggregate) if aggregate.aggr_expr.iter().any(uses_clock) => {
                 let (calls, rows, input) = self.clock_values(&aggregate.aggr_expr, &aggregate.input)?;
-                let (keys, schema) = (aggregate.group_expr.clone(), Arc::clone(&aggregate.schema));
+                let keys = aggregate.group_expr.clone();
+                let schema = Arc::clone(&aggregate.schema);
                 self.aggregate(&Aggregate::try_new_with_schema(rows, keys, calls, schema)?, input)
             }
             LogicalPlan::Projection(projection) => {

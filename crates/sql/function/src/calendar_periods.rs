@@ -51,6 +51,3 @@ impl CalendarPeriods {
         self.zone.instant(day.saturating_mul(DAY_MICROS).saturating_add(self.offset_us))
     }
 }
-
-#[cfg(test)]
-mod tests;

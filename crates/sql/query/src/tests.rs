@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod answers;
+mod calendar_periods;
 mod columns;
 mod comparisons;
 mod copies;

@@ -76,7 +76,7 @@ impl ConditionalTarget {
         Ok(streams.into_iter().map(|(stream, rows)| Undecided { stream, rows, conflicts: 0 }).collect())
     }
 
-    /// Steps 1 to 3, for the first of `streams`. Removes each row that needs no event or is refused.
+    /// Steps 1 to 3, for the first row of each of `streams`. Removes each row that needs no event or is refused.
     async fn decide(
         &mut self,
         (batch, keys): (&SinkBatch, &[RowKey]),
@@ -138,7 +138,8 @@ impl ConditionalTarget {
         let read_at = self.events.read_at.take().unwrap_or_default();
         while !decisions.is_empty() {
             let events = self.events.append_command(decisions.iter().map(|own| (&own.event, own.expected)))?;
-            let (epoch, position) = (self.events.epoch.0, to_json(&self.events.stored));
+            let epoch = self.events.epoch.0;
+            let position = to_json(&self.events.stored);
             let conflicts =
                 match self.events.log.propose(SinkChange::AppendEvents { epoch, position, read_at, events }).await? {
                     Ok(_) => break,

@@ -1,7 +1,8 @@
-use daybook_value::calendar::{HOUR_MICROS, MINUTE_MICROS};
-use daybook_value::timestamp_of_text;
+//! The periods of windows and schedules.
 
-use super::*;
+use daybook_function::{CalendarLength, CalendarPeriods};
+use daybook_value::calendar::{HOUR_MICROS, MINUTE_MICROS};
+use daybook_value::{Zone, timestamp_of_text};
 
 fn instant(text: &str) -> i64 {
     timestamp_of_text(text, Some(Zone::named("UTC"))).unwrap()
