@@ -146,9 +146,13 @@ impl Members {
         let definition = format!("SELECT definition FROM daybook.definitions WHERE name = '{view}'");
         let definition = self.column(&definition).await.concat().replace("AS\n", "AS ").replace("\nAS", " AS");
         let (head, select) = definition.split_once(" AS ").ok_or("the definition has no AS")?;
+        let zone = head.split_once("time_zone = '").and_then(|(_, rest)| rest.split('\'').next()).unwrap_or("UTC");
+        ask(&self.live, &format!("SET TIME ZONE '{zone}'")).await?;
         compare("the batch query", &ask(&self.live, select).await, &expected)?;
+        ask(&self.live, "SET TIME ZONE 'UTC'").await?;
 
-        let options = if head.contains("'skip'") { "WITH (on_error = 'skip')" } else { "" };
+        let skip = if head.contains("'skip'") { ", on_error = 'skip'" } else { "" };
+        let options = format!("WITH (time_zone = '{zone}'{skip})");
         ask(&self.live, &format!("CREATE MATERIALIZED VIEW rebuilt_copy {options} AS {select}")).await?;
         compare("the rebuilt view", &ask(&self.live, "SELECT * FROM rebuilt_copy").await, &expected)?;
         ask(&self.live, "DROP MATERIALIZED VIEW rebuilt_copy").await.map(drop)
