@@ -1,14 +1,14 @@
-"""Tries each stated limit just below and just above, under a cap on memory and time."""
+"""Tries each stated limit just below and just above, under a cap on memory and processor time."""
 
 import contextlib
-import time
+import os
+import pathlib
 
 from deployment import Deployment
 from harness import long_tier, process_tree
 from limit import RefusedError
 from limits_page import LIMITS
 from probe_client import ProbeClient
-
 
 
 def test_limits():
@@ -29,7 +29,7 @@ def check(limits, memory, seconds_max):
 
 
 def faults_of(app, limit, seconds_max):
-    started = time.monotonic()
+    started = processor_seconds(app)
     below, above = limit.value - limit.margin, limit.value + limit.margin + 1
     if refusal := refusal_of(app, limit, below):
         yield f"{below} is refused: {refusal:.300}"
@@ -40,8 +40,14 @@ def faults_of(app, limit, seconds_max):
     elif str(limit.value) not in refusal and limit.shown() not in refusal:
         yield f"the refusal does not name {limit.value}: {refusal[:100]} … {refusal[-200:]}"
 
-    if (seconds := time.monotonic() - started) > seconds_max:
-        yield f"it takes {seconds:.0f} seconds"
+    if (seconds := processor_seconds(app) - started) > seconds_max:
+        yield f"it takes {seconds:.0f} seconds of a processor"
+
+
+def processor_seconds(app):
+    """The time that the processes of the server have run. Unlike the clock, it does not count the tests beside this one."""
+    stats = [pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in process_tree(app.process.pid)]
+    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
 
 
 def refusal_of(app, limit, count):

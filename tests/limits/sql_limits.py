@@ -50,7 +50,7 @@ def nested_choices(client: Client, count: int) -> None:
     client.sql(f"SELECT {nested('coalesce(@, #)', 'i', (count // 3).bit_length())} FROM generate_series(1::bigint, 2) i")
 
 
-@query("Operators in a row, as in `a + b + c`", "sql/query/parse/operator_chains.rs:OPERATORS_MAX")
+@query("Operators in a row, as in `a + b + c`", "sql/query/parse/operator_chains.rs:OPERATORS_MAX", is_slow=True)
 def operators(client: Client, count: int) -> None:
     client.sql("SELECT i" + " + i" * count + " FROM generate_series(1, 2) i")
 
