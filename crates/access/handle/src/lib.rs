@@ -70,10 +70,10 @@ pub use daybook_record::erasure_rule::{
     Erasure, ErasureRule, Erasures, RecordChange, Selector, SelectorKind, earlier_origin_header,
 };
 pub use daybook_segment::FileSlice;
-pub use daybook_state::apply::{CLOCK_TOPIC, Digest, OrderProgress, RecoveryPlan, StageProgress};
+pub use daybook_state::apply::{CLOCK_TOPIC, Digest, KeptStep, KeptSteps, OrderProgress, RecoveryPlan, StageProgress};
 pub use daybook_state::consumer_group::{ConfigsOfGroup, GroupOffsets, Membership, Memberships, SharePartitions};
 pub use daybook_state::definition::{
-    Definition, DefinitionKind, Definitions, Dependency, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA,
+    Definition, DefinitionKind, Definitions, Dependency, HISTORY_KEY, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA,
     SKIPPED_RECORDS_KEY, SQL_ONLY_TOPIC_KEY, SequencesOfDefinition, SinkRequest, SinkRequests, StoredLease,
     StoredParkedRow, StoredSink, StoredSource, connection_name, policy_name, property_key,
 };

@@ -24,6 +24,8 @@ use crate::local_storage::ERASED_FILE;
 /// The *column cache*, in the directory of its shard: copies of rows in Parquet files, which are called chunks. Remove
 /// it whenever the log can lose entries.
 pub const COLUMN_CACHE_DIR: &str = "column-cache";
+/// The directory of a shard with the indexes of the tables that keep all versions.
+pub const ROW_VERSIONS_DIR: &str = "row-versions";
 /// The directories that make up a checkpoint.
 const PARTS: [&str; 2] = ["index", "partitions"];
 
@@ -50,7 +52,7 @@ impl DataDir {
     /// Installs the incoming snapshot now, and removes the views and chunks that were computed from the old state. The shard
     /// must not be open, or be ahead of the snapshot.
     pub fn replace_state(&self, shard: ShardId) -> Result<(), DataDirError> {
-        for name in [COLUMN_CACHE_DIR, "views"] {
+        for name in [COLUMN_CACHE_DIR, ROW_VERSIONS_DIR, "views"] {
             let derived = self.path.join(Storage::shard_dir(shard)).join(name);
             remove(&derived).map_err(io_error("remove", &derived))?;
         }

@@ -81,7 +81,7 @@ pub use crate::fold::{
     FoldState, FoldStatus,
 };
 pub use crate::follow_file::FollowFile;
-pub use crate::install_snapshot::{COLUMN_CACHE_DIR, incoming_snapshot_dir};
+pub use crate::install_snapshot::{COLUMN_CACHE_DIR, ROW_VERSIONS_DIR, incoming_snapshot_dir};
 pub use crate::local_storage::{DAMAGED_PREFIX, EngineStorage};
 pub use crate::open_shard::{OpenShard, ShardBudget, ShardStores};
 pub use crate::options::{Options, TierConnection};

@@ -22,7 +22,7 @@ pub const TARGET_KINDS: &[TargetKind] = &[
     daybook_connector_sinks::opensearch::KIND,
     daybook_connector_sinks::redis::KIND,
     daybook_connector_kafka::sink::KIND,
-    daybook_connector_sinks::webhook::KIND,
+    daybook_webhook::sink::KIND,
     daybook_lake::files::KIND,
     daybook_lake::iceberg::KIND,
     daybook_connector_sinks::clickhouse::KIND,
@@ -34,6 +34,7 @@ pub(crate) const UPSTREAM_KINDS: &[UpstreamKind] = &[
     daybook_mysql::KIND,
     daybook_connector_kafka::source::KIND,
     daybook_connector_kurrent::KIND,
+    daybook_webhook::source::KIND,
 ];
 
 pub(crate) fn source_kinds() -> Vec<SourceKind> {

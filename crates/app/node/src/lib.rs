@@ -10,7 +10,7 @@
 //!   and `connector_settings` (the lists of the kinds of sources and sinks). `setting_problems` checks them before a start.
 //! - SQL in a child process: `sql_process`. Its `supervisor` restarts the child, and `child` is the child's main
 //!   function.
-//! - HTTP: `backup_routes`, `erasure_routes`, `event_routes` and `console`.
+//! - HTTP: `backup_routes`, `erasure_routes`, `event_routes`, `webhook_routes` and `console`.
 //! - Metrics and readers: `node_metrics`, `sql_process/child_metrics` (views and sinks), `distances` and
 //!   `retention_holds`.
 //! - A stopped node: `inspect` (verification), `repair`, `export`, `offline_user` and `stopped_shard`.
@@ -52,6 +52,7 @@ mod setting_problems;
 mod sql_process;
 mod stopped_shard;
 mod systemd;
+mod webhook_routes;
 
 pub use connector_settings::TARGET_KINDS;
 pub use daybook::FollowFile;

@@ -54,6 +54,7 @@ use crate::restored_erasures::{apply_pending, pending_path};
 use crate::retention_holds::ClusterHolds;
 use crate::setting_problems::{allowed_origins, check_settings, trusted_proxies};
 use crate::sql_process::{RecordChecker, SqlProcess};
+use crate::webhook_routes::WebhookApi;
 
 /// How often histogram samples are aggregated. Otherwise they accumulate until `/metrics` is requested.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
@@ -209,6 +210,7 @@ impl Node {
             .merge(daybook_http_api::distance::routes(sampler.clone()))
             .merge(topics.routes())
             .merge(erasures.routes())
+            .merge(WebhookApi { sources: sources.clone(), sql: sql_process.clone() }.routes())
             .merge(OtlpReceiver::new(shards.clone(), new_topic_partitions).routes())
             .merge(sql_process.routes(settings));
         let routes = daybook_http_api::with_mcp(routes, mcp_options(settings)).with_openapi();

@@ -146,10 +146,12 @@ pub fn repair(
         return Ok(report);
     }
 
-    // The column cache has copies of rows, which can be from records that the repair removes.
-    let chunks = data.path.join(Storage::shard_dir(SHARD)).join(daybook::COLUMN_CACHE_DIR);
-    if report.loses_data() && chunks.exists() {
-        fs::remove_dir_all(&chunks).with_context(|| format!("cannot remove {}", chunks.display()))?;
+    // These caches have copies of rows, which can be from records that the repair removes.
+    for name in [daybook::COLUMN_CACHE_DIR, daybook::ROW_VERSIONS_DIR] {
+        let cache = data.path.join(Storage::shard_dir(SHARD)).join(name);
+        if report.loses_data() && cache.exists() {
+            fs::remove_dir_all(&cache).with_context(|| format!("cannot remove {}", cache.display()))?;
+        }
     }
 
     let saved = Saved { data: &data.path, dir: data.path.join(format!("{DAMAGED_PREFIX}{}", RealClock.now_ms())) };

@@ -24,7 +24,7 @@ use anyhow::Context;
 use async_trait::async_trait;
 use daybook_auth::Access;
 use daybook_connector_statements::sink::Verification;
-use daybook_connector_statements::source::SourceControl;
+use daybook_connector_statements::source::{RequestCheck, SourceControl};
 use daybook_handle::ViewReport;
 use daybook_net::ipc::{Call, Link, SharedCounters};
 use daybook_remote::ShardServer;
@@ -144,6 +144,11 @@ impl SqlProcess {
     /// Waits until the child has notified its clients, stored its views and ended. Call after signalling shutdown.
     pub async fn close(mut self) {
         while self.link.changed().await.is_ok() {}
+    }
+
+    /// Evaluates the condition of a webhook source. The outer error says that the process is not available.
+    pub async fn check_request(&self, request: RequestCheck) -> Result<Result<bool, SqlError>, String> {
+        self.call(ToChild::check_request(request)).await
     }
 
     async fn call<A: DeserializeOwned>(&self, call: Call<ToChild, A>) -> Result<A, String> {

@@ -74,10 +74,12 @@ pub enum Space {
     SchemaHistories,
     /// The LSNs at which records were appended, by partition and offset.
     AppendLsns,
+    /// The commits of the topics whose tables keep all versions, by topic and LSN.
+    KeptSteps,
 }
 
 impl Space {
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::Meta,
         Self::Topics,
         Self::Partitions,
@@ -112,6 +114,7 @@ impl Space {
         Self::Sequences,
         Self::SchemaHistories,
         Self::AppendLsns,
+        Self::KeptSteps,
     ];
 
     /// Spaces that grow with the number of events.
@@ -156,6 +159,7 @@ impl Space {
             Self::Sequences => 91,
             Self::SchemaHistories => 92,
             Self::AppendLsns => 93,
+            Self::KeptSteps => 94,
         }
     }
 }
@@ -197,6 +201,7 @@ impl fmt::Display for Space {
             Self::Erasures => "erasures",
             Self::Sequences => "sequences",
             Self::AppendLsns => "append lsns",
+            Self::KeptSteps => "kept steps",
         })
     }
 }

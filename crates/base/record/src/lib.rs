@@ -28,6 +28,7 @@ pub mod erasure_rule;
 pub mod event;
 
 mod builder;
+mod cause;
 mod check;
 mod compression;
 mod decode;
@@ -35,6 +36,7 @@ mod error;
 mod expansion;
 mod filter;
 mod header;
+mod json_values;
 mod link;
 mod merge;
 mod mirror;
@@ -50,6 +52,7 @@ mod transaction_marker;
 mod varint;
 
 pub use builder::{BatchBuilder, join_transaction};
+pub use cause::{REPAIR_HEADER, TRANSACTION_HEADER, USER_HEADER, header_of, is_author_header};
 pub use check::{
     Batches, CheckedRecords, CrcCheck, WITHOUT_KEY_MAX, batches, check, check_records, check_records_with_heads, verify,
 };
@@ -61,6 +64,7 @@ pub use filter::{FilteredBatch, RecordChange, change_batch, empty_batch, filter_
 pub use header::{
     Attributes, BatchHeader, HEADER_BYTES, NO_SEQUENCE, STAMP_BYTES, TimestampType, sequence_plus, stamp,
 };
+pub use json_values::json_values;
 pub use link::{LINK_HEADER, new_link};
 pub use merge::{BatchMerger, batch_from};
 pub use mirror::{copy_without_producer, filler};

@@ -42,8 +42,10 @@ impl RulesVersion {
     ///
     /// A new table gets the property which says that it skips no invalid record.
     pub const COMPLETE_READS: Self = Self(9);
+    /// A table can keep all versions of its rows. Its topic then loses no record, and the state keeps its every step.
+    pub const TABLE_HISTORY: Self = Self(10);
     /// The newest rules that this program implements.
-    pub const LATEST: Self = Self::COMPLETE_READS;
+    pub const LATEST: Self = Self::TABLE_HISTORY;
 }
 
 impl fmt::Display for RulesVersion {

@@ -122,6 +122,7 @@ impl Envelope {
             omitted: after.and_then(|row| table.omitted(row)),
             fields: Some(Arc::clone(&table.event_fields)),
             link: None,
+            cause: None,
             time_ms: committed_us.div_euclid(1000),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
@@ -208,5 +209,5 @@ pub fn put_number(out: &mut Vec<u8>, label: &str, number: impl itoa::Integer) {
 
 /// Returns the record without a value that follows a delete, so that compaction can remove the key.
 pub fn tombstone(of: &Record) -> Record {
-    Record { value: None, link: None, ..of.clone() }
+    Record { value: None, link: None, cause: None, ..of.clone() }
 }

@@ -81,6 +81,7 @@ impl RowTemplate {
             omitted: None,
             time_ms: self.time_ms,
             link: None,
+            cause: Some(daybook_record::header_of(daybook_record::REPAIR_HEADER, None)),
             is_for_all: operation == Operation::Truncate,
             is_beginning: false,
             is_keyed: self.has_key(),

@@ -92,6 +92,8 @@ pub struct Record {
     pub omitted: Option<Bytes>,
     /// The header that connects the deletion and the insertion of a change of the key, if their positions do not.
     pub link: Option<RecordHeader>,
+    /// The header that says who has made the change, or that a comparison has found it.
+    pub cause: Option<RecordHeader>,
     /// When the change was committed.
     pub time_ms: i64,
     /// The record applies to all keys, so it is written to every partition.

@@ -343,7 +343,9 @@ impl StepWriter {
             let omitted = record.omitted.clone().or_else(|| record.key.is_none().then(|| Bytes::from_static(b"[]")));
             let partial = omitted.map(|omitted| (Bytes::from_static(PARTIAL_HEADER.as_bytes()), Some(omitted)));
             let version = value.as_ref().and_then(|_| schema_version_header(record.version));
-            let headers = Vec::from_iter(partial.into_iter().chain(version).chain(record.link.clone()));
+            let headers = Vec::from_iter(
+                partial.into_iter().chain(version).chain(record.link.clone()).chain(record.cause.clone()),
+            );
             let chosen = match &record.key {
                 _ if record.is_for_all => 0..topic.partitions,
                 Some(key) => {

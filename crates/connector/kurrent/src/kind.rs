@@ -4,7 +4,7 @@
 //! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
-use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
+use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceInput, SourceKind, TLS_OPTIONS};
 
 use crate::upstream::KurrentUpstream;
 
@@ -15,7 +15,7 @@ pub const KIND: UpstreamKind = UpstreamKind {
         names: &["kurrentdb", "eventstoredb"],
         address: ("connection", "kurrentdb://user@host:2113"),
         options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
-        is_mirror: true,
+        input: SourceInput::Mirrored,
         upstream_objects: None,
     },
     upstream: |parts| Box::new(KurrentUpstream { subscriptions: parts.subscriptions.clone() }),

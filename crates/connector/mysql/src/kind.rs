@@ -4,7 +4,7 @@
 //! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
-use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceInput, SourceKind, TLS_OPTIONS};
 
 use crate::MySqlUpstream;
 
@@ -15,7 +15,7 @@ pub const KIND: UpstreamKind = UpstreamKind {
         names: &["mysql", "mariadb"],
         address: ("connection", "mysql://user@host:3306/database"),
         options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
-        is_mirror: false,
+        input: SourceInput::Tables,
         upstream_objects: None,
     },
     upstream: |_| Box::new(MySqlUpstream),

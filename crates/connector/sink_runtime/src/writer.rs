@@ -360,7 +360,9 @@ impl TargetWriter {
 
         let batch = batch.select(&Vec::from_iter(refused.keys().copied()))?;
         let ids = self.row_ids(table, &batch)?;
-        let json = batch.json().ok();
+        let secret = self.connection.target.delivery().secret_columns;
+        let is_shown = |column: &usize| !secret.contains(&batch.rows.schema_ref().field(*column).name().as_str());
+        let json = batch.json_of(&Vec::from_iter((0..batch.rows.num_columns()).filter(is_shown))).ok();
         let time = self.connection.log.shard.now();
 
         for (row, (id, reason)) in ids.into_iter().zip(refused.into_values()).enumerate() {

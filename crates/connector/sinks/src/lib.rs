@@ -6,9 +6,7 @@
 //! - `clickhouse`: a table in ClickHouse
 //! - `opensearch`: an index in OpenSearch or Elasticsearch
 //! - `redis`: keys or a stream in Redis or Valkey
-//! - `webhook`: signed HTTP requests
 
 pub mod clickhouse;
 pub mod opensearch;
 pub mod redis;
-pub mod webhook;

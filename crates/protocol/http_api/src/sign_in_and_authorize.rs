@@ -1,6 +1,6 @@
 //! Signs in each request, checks the permission of its route, and passes it to the router with an [`Identity`] as an extension.
 //!
-//! The body of a request is not read before its client has signed in, except for a few bytes on a public route. After a refusal it
+//! The body of a request is not read before its client has signed in, except on a public route or a webhook. After a refusal it
 //! may be discarded.
 //!
 //! The terms of this file:
@@ -204,6 +204,9 @@ impl Admission {
         if !route.is_some_and(|route| route.is_for_operators) {
             self.refuse_outdated()?;
         }
+        if let Some(route) = route.filter(|route| matches!(route.permission, Permission::OwnSecret(_))) {
+            return Ok(self.serve_with_own_secret(request, route).await);
+        }
 
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
         let from = self.origin_of(request.headers());
@@ -227,7 +230,7 @@ impl Admission {
         let path = request.uri().path();
         let action = route.and_then(|route| route.action);
         match route.map_or_else(|| self.site.routes.permission_of_undeclared(path), |route| route.permission) {
-            Permission::Public | Permission::SignedIn | Permission::ByHandler(_) => {}
+            Permission::Public | Permission::OwnSecret(_) | Permission::SignedIn | Permission::ByHandler(_) => {}
             Permission::Cluster(operation) => caller.authorize(operation, Resource::CLUSTER)?,
             Permission::Administrator => {
                 caller.authorize_administrator(action.unwrap_or(&format!("{:.16} {path:.200}", method.as_str())))?;
@@ -323,6 +326,17 @@ impl Admission {
             *counted = permit.map(|permit| (caller.name().to_owned(), permit));
         }
         Ok(())
+    }
+
+    /// A client that has shown the secret keeps its connection like one that has signed in.
+    async fn serve_with_own_secret(&self, request: Request, route: &Route) -> Response {
+        let caller = self.anonymous_from(self.origin_of(request.headers()));
+        let response = self.site.serve(request, caller.clone(), route.needs_leader).await;
+        if response.status().is_success() && self.count_connection(&caller).is_ok() {
+            self.remote.signed_in();
+            self.has_signed_in.store(true, Ordering::Relaxed);
+        }
+        response
     }
 
     async fn serve_public(&self, request: Request) -> Result<Response, HttpRefusal> {

@@ -24,7 +24,7 @@ mod user_limit;
 
 pub use axum::extract::State;
 pub use declaration::{JSON, Parameter, Permission, Route};
-pub use extract::{Client, Done, Json, Path, Query, blocking, detached};
+pub use extract::{Client, Done, Json, Path, Query, blocking, detached, gunzip, read_body};
 pub use forward::{ForwardedRequest, Leader, ResponseHead};
 pub use page::{Page, PageAsArray, Paging};
 pub use problem::{Problem, ProblemDocument};

@@ -78,7 +78,8 @@ impl EventStore {
             .map(drop)
     }
 
-    pub(crate) async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
+    /// The event topic with this name, created as for a first append.
+    pub async fn event_topic(&self, name: &TopicName) -> Result<Arc<Topic>, AppendError> {
         let topic = self.ensure_event_topic(name, self.options.default_partitions, &[]).await?;
         if topic.settings.streams { Ok(topic) } else { Err(AppendError::NoEventTopic { topic: name.to_string() }) }
     }

@@ -23,7 +23,8 @@ use daybook_types::Lsn;
 use serde::{Deserialize, Serialize};
 
 use crate::skipped_records::skip_properties;
-use crate::{CatalogItem, IndexPart, InputTopics, SqlCatalog, conversion_of};
+use crate::table_history::NO_MATCH;
+use crate::{BEFORE_CAPTURE_OPTION, CatalogItem, IndexPart, InputTopics, SqlCatalog, conversion_of};
 
 /// The LSN of a definition that is not in the log yet.
 pub const UNCOMMITTED: Lsn = Lsn(u64::MAX);
@@ -53,6 +54,10 @@ pub struct Binding {
     /// Whether a lateral relation gets only the rows that pass the conditions before it. False in a state of release 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filters_first: bool,
+    /// Whether `FOR SYSTEM_TIME AS OF` fails by default for a time before a row was captured. False in a state of release
+    /// 0.3, in which it finds no match.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_first_copies: bool,
     /// The definitions that the query uses, by the stored name that each had when the view was bound.
     pub inputs: BTreeMap<String, BoundInput>,
     /// The topics that it reads directly. They are known here even if the query can no longer be planned.
@@ -246,7 +251,10 @@ impl Binding {
             let created_at = current.map(|found| found.created_at).unwrap_or_default();
             let properties =
                 self.future_skips.get(name).cloned().or_else(|| current.map(|found| skip_properties(found)));
-            let properties = properties.unwrap_or_default();
+            let mut properties = properties.unwrap_or_default();
+            if !self.checks_first_copies && kind == DefinitionKind::Table {
+                properties.entry(BEFORE_CAPTURE_OPTION.to_owned()).or_insert_with(|| NO_MATCH.to_owned());
+            }
             let bound = Definition::new(kind, name.clone(), text, created);
             visible.restore(Definition { created_at, altered, properties, ..bound });
         }

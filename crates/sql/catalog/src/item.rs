@@ -174,7 +174,10 @@ impl CatalogItem {
                 self.create_table().and_then(|table| Ok(table.spelled()?.without_options()?.text().to_owned()))
             }
             DefinitionKind::Table => self.create_table().and_then(|table| {
-                let table = table.spelled()?.with_row_option(MEMBERS_OPTION, self.label())?;
+                let mut table = table.spelled()?.with_row_option(MEMBERS_OPTION, self.label())?;
+                for (option, value) in self.history_options() {
+                    table = table.with_row_option(option, Some(value))?;
+                }
                 Ok(table.with_row_option(ON_ERROR_OPTION, on_error_of(self))?.text().to_owned())
             }),
             DefinitionKind::Function => self.function().and_then(|function| Ok(function.spelled()?.text())),
@@ -203,6 +206,7 @@ impl CatalogItem {
             // The LSN at which an append-only table was changed into one with stored rows, or 0.
             table.definition.converted = conversion_of(self).unwrap_or_default();
             table.definition.skipped = skipped_records(self);
+            table.definition.first_copy = crate::table_history::first_copy_of(self);
             if !self.is_scheduled() {
                 table.definition.scope = self.scope().clone();
             }

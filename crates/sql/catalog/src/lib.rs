@@ -13,7 +13,7 @@
 //! - All definitions and their dependencies: `catalog`. One definition: `item`.
 //! - Materialized views with the option `refresh`: `scheduled`.
 //! - What is stored besides a statement: `attributes`. Single properties are in `comments`, `indexes`, `members_option`,
-//!   `policies`, `table_retain`, `kept_topics`, `skipped_records` and `conversion`.
+//!   `policies`, `table_retain`, `table_history`, `kept_topics`, `skipped_records` and `conversion`.
 //! - Whether a captured table can be read: `completeness`.
 //! - What a materialized view reads, and so which changes affect it: `binding` and `input_topics`.
 //! - Which views and sinks a topic reaches: `topic_readers`.
@@ -43,6 +43,7 @@ mod scheduled;
 mod sink_options;
 mod sink_tables;
 mod skipped_records;
+mod table_history;
 mod table_retain;
 mod topic_readers;
 
@@ -60,5 +61,6 @@ pub use members_option::{MEMBERS_OPTION, check_label, label_change, label_of_ind
 pub use policies::{FORCED_ROW_SECURITY_KEY, ROW_SECURITY_KEY, has_forced_row_security, has_row_security};
 pub use scheduled::{REFRESH_OPTION, RefreshStatus, ResultColumn, ResultTable, shown_kind};
 pub use skipped_records::{ON_ERROR_OPTION, on_error_change, on_error_of, skip_change, skips_on_error};
+pub use table_history::{BEFORE_CAPTURE_OPTION, HISTORY_OPTION, before_capture_change, history_change};
 pub use table_retain::{retain_change, retain_of};
 pub use topic_readers::ReadTopics;

@@ -49,10 +49,11 @@ pub(crate) fn skipped_records(table: &Definition) -> SkippedRecords {
     }
 }
 
-/// The properties of `table` that decide which records it skips.
+/// The properties of `table` that decide which records it skips, and which versions it has for a join.
 pub(crate) fn skip_properties(table: &Definition) -> BTreeMap<String, String> {
-    let stored =
-        [ON_ERROR_OPTION, SKIPPED_RECORDS_KEY].into_iter().filter_map(|key| table.properties.get_key_value(key));
+    let stored = [ON_ERROR_OPTION, SKIPPED_RECORDS_KEY, crate::BEFORE_CAPTURE_OPTION]
+        .into_iter()
+        .filter_map(|key| table.properties.get_key_value(key));
     stored.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

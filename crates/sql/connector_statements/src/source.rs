@@ -20,6 +20,7 @@ mod exclude_tables;
 mod kind;
 mod lineage;
 mod omission;
+mod request_check;
 mod scratch_tables;
 mod selection;
 mod statement;
@@ -42,11 +43,12 @@ pub use control::{
 pub use database::{ChosenServer, DatabaseSource, Outbox, ReplicaIdentityMode, SkippedOperations, SnapshotMode};
 pub use daybook_text::{SqlError, quote_identifier};
 pub use definition::{Promotion, SourceDefinition};
-pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceKind};
+pub use kind::{DATABASE_OPTIONS, MIRROR_OPTIONS, SourceInput, SourceKind};
 pub use lineage::{
     ColumnFacts, GeneratedColumn, Lineage, NameChange, OwnSinks, TableCreator, TableFacts, TableMoves, Treatment,
 };
 pub use omission::{Omission, OmittedPart};
+pub use request_check::RequestCheck;
 pub use selection::{ColumnName, TableName, TableSelection};
 pub use statement::{Alteration, SourceStatement};
 pub use status::{CopyingRows, KnownDifference, SourceState, SourceStatus, SourceTable, TableStop};

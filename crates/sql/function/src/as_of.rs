@@ -31,16 +31,34 @@ pub fn latest(value: Expr, is_present: Expr) -> Expr {
 /// Returns `value`, or fails if `is_unfit` is true. That flag says that the joined record has a value which does not
 /// fit its column, so `value` is only a placeholder.
 pub fn unless_unfit(value: Expr, is_unfit: Expr) -> Expr {
-    let returns: Returns = |args, _| Ok(Arc::clone(&args.arg_fields[0]));
+    let call: Call = |args, _| unless(&args, "the version of the joined row has a value that does not fit its column");
+    guard("daybook_unless_unfit", call).call(vec![value, is_unfit])
+}
+
+/// Returns `value`, or fails if `is_unknown` is true. That flag says that the joined row is needed at a time before a
+/// source first copied it.
+pub fn unless_unknown(value: Expr, is_unknown: Expr) -> Expr {
     let call: Call = |args, _| {
-        if datafusion::common::cast::as_boolean_array(&args.args[1].to_array(args.number_rows)?)?.true_count() > 0 {
-            let message = "the version of the joined row has a value that does not fit its column";
-            return Err(failure(sqlstate::DATA_EXCEPTION, message));
-        }
-        Ok(args.args[0].clone())
+        let message = "FOR SYSTEM_TIME AS OF needs a row at a time before its capture began; to use its first copy for \
+                       all earlier times, run ALTER TABLE … SET (before_capture = 'first_copy')";
+        unless(&args, message)
     };
-    let function = Function::new("daybook_unless_unfit", Signature::any(2, Volatility::Immutable), returns, call);
-    function.build().call(vec![value, is_unfit])
+    guard("daybook_unless_unknown", call).call(vec![value, is_unknown])
+}
+
+fn guard(name: &'static str, call: Call) -> Arc<ScalarUDF> {
+    let returns: Returns = |args, _| Ok(Arc::clone(&args.arg_fields[0]));
+    Function::new(name, Signature::any(2, Volatility::Immutable), returns, call).build()
+}
+
+fn unless(
+    args: &datafusion::logical_expr::ScalarFunctionArgs,
+    message: &str,
+) -> datafusion::common::Result<datafusion::logical_expr::ColumnarValue> {
+    if datafusion::common::cast::as_boolean_array(&args.args[1].to_array(args.number_rows)?)?.true_count() > 0 {
+        return Err(failure(sqlstate::DATA_EXCEPTION, message));
+    }
+    Ok(args.args[0].clone())
 }
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {

@@ -80,7 +80,7 @@ use datafusion::execution::FunctionRegistry;
 use datafusion::execution::session_state::SessionState;
 
 pub use aggregates::{NUMERIC_SUM, ORDERED_AGGREGATES, accurate, spread};
-pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit};
+pub use as_of::{ASOF_MARK, SYSTEM_TIME_MARK, latest, unless_unfit, unless_unknown};
 pub use bounded_windows::{WindowResults, bounded_window};
 pub use builder::Function;
 pub use calendar_periods::{CalendarLength, CalendarPeriods};

@@ -8,6 +8,7 @@
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::is_space;
 use daybook_value::take;
+use hmac::{EagerHash, Hmac, KeyInit, Mac};
 
 use crate::bytea_of_text;
 use crate::overloads::{Answer, FunctionTable, Row};
@@ -67,6 +68,8 @@ pub(super) const TABLE: FunctionTable = &[
             })?
             .into())
     }),
+    ("hmac(text, text, text) bytea", |row| hmac(row.text(0).as_bytes(), row.text(1).as_bytes(), row.text(2))),
+    ("hmac(bytea, bytea, text) bytea", |row| hmac(row.bytes(0), row.bytes(1), row.text(2))),
     ("bit_count(bytea) bigint", |row| {
         Ok(row.bytes(0).iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>().into())
     }),
@@ -81,6 +84,28 @@ pub(super) const TABLE: FunctionTable = &[
     ("float4send(real) bytea", |row| Ok((row.float(0) as f32).to_be_bytes().to_vec().into())),
     ("float8send(float8) bytea", |row| Ok(row.float(0).to_be_bytes().to_vec().into())),
 ];
+
+/// As in PostgreSQL's extension pgcrypto.
+fn hmac(data: &[u8], key: &[u8], algorithm: &str) -> Answer {
+    fn sign<D: EagerHash>(data: &[u8], key: &[u8]) -> Vec<u8> {
+        let keyed = Hmac::<D>::new_from_slice(key).expect("a key can have any length");
+        keyed.chain_update(data).finalize().into_bytes().to_vec()
+    }
+
+    let sign = match algorithm.to_ascii_lowercase().as_str() {
+        "md5" => sign::<md5::Md5>,
+        "sha1" => sign::<sha1::Sha1>,
+        "sha224" => sign::<sha2::Sha224>,
+        "sha256" => sign::<sha2::Sha256>,
+        "sha384" => sign::<sha2::Sha384>,
+        "sha512" => sign::<sha2::Sha512>,
+        _ => {
+            return Err(SqlError::invalid_parameter(format!("Cannot use \"{algorithm:.80}\": No such hash algorithm"))
+                .with_hint("use md5, sha1, sha224, sha256, sha384 or sha512"));
+        }
+    };
+    Ok(sign(data, key).into())
+}
 
 fn field_of_record(text: Option<&str>) -> String {
     let Some(text) = text else { return String::new() };

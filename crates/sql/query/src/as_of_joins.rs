@@ -22,7 +22,7 @@ use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprFunctionExt, ExprSchemable, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator,
     SortExpr, WindowFrame, ident, lit, when,
 };
-use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK, external, latest, unless_unfit};
+use daybook_function::{ASOF_MARK, SYSTEM_TIME_MARK, external, latest, unless_unfit, unless_unknown};
 
 use crate::walk::plan::{columns, transform_plan};
 use crate::{Names, SqlError};
@@ -50,6 +50,8 @@ struct Lookup {
     /// which the record has but the column cannot store. A left row that uses a placeholder fails. The index after the
     /// last column stands for `is_match`.
     unfit: Vec<(usize, Expr)>,
+    /// Whether the right row only stands for the time before its capture began. A left row that finds it fails.
+    is_unknown: Option<Expr>,
 }
 
 /// The parts of `ON`.
@@ -100,6 +102,7 @@ fn nearest_row(join: &Join, conditions: Conditions) -> Result<Lookup> {
         ties: Vec::new(),
         is_match: lit(true),
         unfit: Vec::new(),
+        is_unknown: None,
     })
 }
 
@@ -138,9 +141,10 @@ impl Lookup {
         // A row without a time gets a partition without right rows.
         let partition = Vec::from_iter(numbered(KEY, self.keys.len()).chain([ident(TIME).is_null()]));
         let order = self.order(right_width);
-        // The right values are the columns, then `is_match`, then the flags of `unfit`. For each of them, `latest_in`
+        // The right values are the columns, then `is_match`, then the flags of `unfit` and `is_unknown`. For each of them, `latest_in`
         // takes the value of the last right row up to the current one. Without such a row, `is_match` is NULL.
-        let calls = numbered(RIGHT, right_width + 1 + self.unfit.len()).enumerate().map(|(at, value)| {
+        let unknown_flag = right_width + 1 + self.unfit.len();
+        let calls = numbered(RIGHT, unknown_flag + self.is_unknown.iter().len()).enumerate().map(|(at, value)| {
             Ok(latest_in(value, ident(IS_RIGHT), &partition, &order)?.alias(format!("{MATCH}{at}")))
         });
         let matched = merged.window(calls.collect::<Result<Vec<_>>>()?)?.build()?;
@@ -152,7 +156,10 @@ impl Lookup {
             None => matched_value(at),
         };
 
-        let is_match = checked_value(right_width);
+        let mut is_match = checked_value(right_width);
+        if self.is_unknown.is_some() {
+            is_match = unless_unknown(is_match, matched_value(unknown_flag).and(!ident(IS_RIGHT)));
+        }
         let is_inner = join.join_type == JoinType::Inner;
         let mut values = left_values;
         for value in (0..right_width).map(checked_value) {
@@ -189,7 +196,9 @@ impl Lookup {
         }
 
         let unfit = Vec::from_iter(self.unfit.iter().map(|(_, is_unfit)| is_unfit.clone()));
-        let right_values = [columns(&join.right), vec![self.is_match.clone()], unfit].concat();
+        let right_values =
+            [columns(&join.right), vec![self.is_match.clone()], unfit, Vec::from_iter(self.is_unknown.clone())]
+                .concat();
         for (name, values) in [(RIGHT, &right_values), (TIE, &self.ties)] {
             for (at, value) in values.iter().enumerate() {
                 merged.push((format!("{name}{at}"), [null_like(value, 1)?, value.clone()]));

@@ -51,6 +51,7 @@ pub(crate) mod sink;
 pub(crate) mod source;
 pub(crate) mod subscribe;
 pub(crate) mod subscription;
+mod table_history;
 pub(crate) mod temporary;
 pub(crate) mod topic;
 pub(crate) mod transaction;

@@ -19,5 +19,6 @@ pub(crate) mod row_versions;
 pub(crate) mod scan_error;
 pub(crate) mod short_plan;
 pub(crate) mod stored_scan;
+mod table_history;
 pub(crate) mod table_lookup;
 pub(crate) mod table_scan;

@@ -19,6 +19,7 @@ mod producer_constraints;
 mod refresh_schedule;
 pub(crate) mod replica;
 mod request;
+mod request_check;
 mod serve_forwarded;
 
 use std::os::fd::RawFd;

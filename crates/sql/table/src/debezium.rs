@@ -136,6 +136,11 @@ impl Debezium {
         }
     }
 
+    /// Whether the row was read from its table, and not from the log of the database.
+    pub fn is_copy(&self, text: &str, slots: &[Slot]) -> bool {
+        slots[2 * self.columns + OPERATION].of(text) == "r"
+    }
+
     /// The first column slot of the previous row, if the event contains that row.
     pub fn before(&self, slots: &[Slot]) -> Option<usize> {
         (slots[2 * self.columns + BEFORE].kind == Kind::Object).then_some(self.columns)

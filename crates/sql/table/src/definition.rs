@@ -47,6 +47,8 @@ pub struct TableDefinition {
     pub converted: Lsn,
     /// It is stored beside the statement.
     pub skipped: SkippedRecords,
+    /// It is stored beside the statement too.
+    pub first_copy: FirstCopy,
     /// If set, this describes `late_rows(table)`, which has the rows that the table omits because they are before its
     /// watermark.
     pub is_late_rows: bool,
@@ -160,6 +162,18 @@ pub enum Envelope {
     Changes,
 }
 
+/// What `FOR SYSTEM_TIME AS OF` finds at a time before a row was first copied from its database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FirstCopy {
+    /// The row is unknown, so the join fails.
+    #[default]
+    Fails,
+    /// The row has always had the copied values.
+    IsValid,
+    /// The row did not exist.
+    HasNoMatch,
+}
+
 /// The `WATERMARK` clause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
@@ -187,6 +201,7 @@ pub struct VersionRows {
     /// The column with the time of a version. If there is none, or it is NULL, the record's timestamp is used.
     pub(crate) time_column: Option<usize>,
     pub(crate) time_type: DataType,
+    pub(crate) first_copy: FirstCopy,
     pub(crate) schema: SchemaRef,
 }
 

@@ -60,6 +60,7 @@ mod time_unit;
 mod type_change;
 mod uncommitted;
 mod unfit_rows;
+mod version_index;
 mod versions;
 mod watermark;
 
@@ -68,8 +69,8 @@ pub use column_changes::ColumnChanges;
 pub use daybook_format::{JsonPath, PathStep, schema_type_of_option};
 pub use decode::{Change, Decoded, Decoder, Rejected};
 pub use definition::{
-    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, Format, Generation, OwnTopic, PG_TYPE_KEY, RecordPart,
-    TableDefinition, Watermark,
+    Check, Column, ColumnIdentity, ColumnOrigin, Envelope, FirstCopy, Format, Generation, OwnTopic, PG_TYPE_KEY,
+    RecordPart, TableDefinition, Watermark,
 };
 pub use error::RelationError;
 pub use events::{HiddenEvents, StreamEvent, StreamReader};
@@ -96,6 +97,9 @@ pub use time_unit::TimeUnit;
 pub use type_change::{REPLACE_COLUMN, TypeChange};
 pub use uncommitted::{UNCOMMITTED_OFFSET, Uncommitted};
 pub use unfit_rows::{ColumnTags, NeedsRows, UnfitColumn, UnfitRows, unfit_error, unfit_remedy};
+pub use version_index::{
+    IndexedVersions, VersionBatches, VersionIndex, VersionReader, VersionRequest, versions_schema,
+};
 pub use watermark::watermark_id;
 
 #[cfg(test)]

@@ -164,6 +164,7 @@ impl TableDefinition {
             created: Lsn(0),
             converted: Lsn(0),
             skipped: SkippedRecords::default(),
+            first_copy: Default::default(),
             is_late_rows: false,
             if_not_exists,
             versions: None,

@@ -172,6 +172,8 @@ struct Output {
     offsets: Vec<Offset>,
     changes: Vec<PendingChange>,
     rejected: Vec<Rejected>,
+    /// For a decoder of versions, the offsets of the rows that a source has copied for the first time.
+    copies: Vec<Offset>,
 }
 
 /// A change whose key may have to be derived from the columns of a built row.
@@ -311,6 +313,7 @@ impl TableDecoder {
             }
         }
 
+        let copies = std::mem::take(&mut output.copies);
         let decoded = self.finish(output, records);
         if let (Ok(decoded), Some(_)) = (&decoded, &self.versions) {
             VersionRows::refuse_truncation(decoded, partition)?;
@@ -320,7 +323,7 @@ impl TableDecoder {
                 keys.identify(changes, records, partition)?;
             }
             match &self.versions {
-                Some(versions) => versions.convert(decoded, partition, self.lateness.as_ref()),
+                Some(versions) => versions.convert(decoded, (partition, &copies), self.lateness.as_ref()),
                 None => Ok(decoded),
             }
         });
@@ -476,7 +479,7 @@ impl TableDecoder {
 
     /// Makes the Arrow arrays, computes the keys that come from built rows, and drops the rows that do not stay.
     fn finish(&mut self, output: Output, records: &[Record]) -> Result<Decoded, ArrowError> {
-        let Output { keep, kept, offsets, changes, rejected } = output;
+        let Output { keep, kept, offsets, changes, rejected, .. } = output;
         let arrays = self.columns.iter_mut().map(|column| column.builder.finish()).collect::<Result<Vec<_>, _>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(keep.len()));
         // Rows that will be dropped may have nulls in NOT NULL columns, so the real schema is applied after filtering.

@@ -9,6 +9,10 @@
 //! 3. The record's key, the time at which the version begins, the partition, the offset, and whether the row exists
 //!    after the change.
 //! 4. For each column of the table, whether it has only a placeholder, because its value does not fit.
+//! 5. Only with [`FirstCopy::Fails`]: whether the version is unknown.
+//!
+//! A row that a source has copied was already there for an unknown time. Unless the table has [`FirstCopy::HasNoMatch`],
+//! its record therefore gives a second version, which begins before all real ones.
 //!
 //! No version begins before the watermark of the table. A late record is omitted, as in the table itself. A change
 //! without an event time, such as a deletion, begins at the timestamp of its record or at the watermark, whichever is
@@ -29,12 +33,15 @@ use datafusion::arrow::compute::take_arrays;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, TimeUnit, TimestampMicrosecondType};
 use datafusion::arrow::error::ArrowError;
 use daybook_text::SqlError;
-use daybook_types::PartitionId;
+use daybook_types::{Offset, PartitionId};
 
 use crate::decode::{Change, Decoded};
-use crate::definition::{TableDefinition, VersionRows};
+use crate::definition::{Envelope, FirstCopy, TableDefinition, VersionRows};
 use crate::relation::Relation;
 use crate::watermark::Lateness;
+
+/// The second version of a copied row begins here, minus its offset. So of several copies, the first one counts.
+const BEFORE_ALL_US: i64 = i64::MIN / 2;
 
 impl Relation {
     /// The versions of a table, and its primary key. `None` if it has no such key.
@@ -42,7 +49,10 @@ impl Relation {
         let Self::Table { definition, schema } = self else { return None };
         let key = definition.key_columns()?.to_vec();
 
-        let rows = VersionRows::new(schema, definition.watermark.map(|watermark| watermark.column));
+        // With a watermark, a copied row has its own time.
+        let has_copies = definition.envelope == Envelope::Debezium && definition.watermark.is_none();
+        let first_copy = if has_copies { definition.first_copy } else { FirstCopy::HasNoMatch };
+        let rows = VersionRows::new(schema, definition.watermark.map(|watermark| watermark.column), first_copy);
         let schema = Arc::clone(&rows.schema);
         let definition = TableDefinition { versions: Some(Box::new(rows)), ..definition.clone() };
         Some((Self::Table { definition, schema }, key))
@@ -50,7 +60,7 @@ impl Relation {
 }
 
 impl VersionRows {
-    fn new(table: &Schema, time_column: Option<usize>) -> Self {
+    fn new(table: &Schema, time_column: Option<usize>, first_copy: FirstCopy) -> Self {
         let of_record = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
         let time_type = time_column.map_or(of_record, |column| table.field(column).data_type().clone());
 
@@ -66,11 +76,9 @@ impl VersionRows {
         ];
         let unfit =
             (0..table.fields().len()).map(|at| Field::new(format!("daybook_unfit{at}"), DataType::Boolean, false));
-        Self {
-            time_column,
-            time_type,
-            schema: Arc::new(Schema::new(Vec::from_iter(values.chain(flags).chain(others).chain(unfit)))),
-        }
+        let unknown = (first_copy == FirstCopy::Fails).then(|| Field::new("daybook_unknown", DataType::Boolean, false));
+        let fields = Vec::from_iter(values.chain(flags).chain(others).chain(unfit).chain(unknown));
+        Self { time_column, time_type, first_copy, schema: Arc::new(Schema::new(fields)) }
     }
 
     /// The index of the column with the time at which a version begins.
@@ -91,15 +99,24 @@ impl VersionRows {
         )))
     }
 
-    /// Converts changes that have passed [`Self::refuse_truncation`].
+    /// Converts changes that have passed [`Self::refuse_truncation`]. `copies` has the offsets of the rows that a source
+    /// has copied for the first time.
     pub(crate) fn convert(
         &self,
         mut decoded: Decoded,
-        partition: PartitionId,
+        (partition, copies): (PartitionId, &[Offset]),
         lateness: Option<&Lateness>,
     ) -> Result<Decoded, ArrowError> {
-        let mut changes = decoded.changes.take().unwrap_or_default();
-        changes.retain(|change| !change.clears);
+        let mut changes = Vec::new();
+        let mut are_earlier = Vec::new();
+        for change in decoded.changes.take().into_iter().flatten().filter(|change| !change.clears) {
+            if self.first_copy != FirstCopy::HasNoMatch && copies.binary_search(&change.offset).is_ok() {
+                changes.push(change.clone());
+                are_earlier.push(true);
+            }
+            changes.push(change);
+            are_earlier.push(false);
+        }
 
         let indexes = UInt64Array::from_iter(changes.iter().map(|change| change.row.map(|row| row as u64)));
         let mut columns = take_arrays(decoded.rows.columns(), &indexes, None)?;
@@ -109,7 +126,7 @@ impl VersionRows {
         let lacks_time = |change: &Change| {
             self.time_column.is_some_and(|column| is_unfit(change, column) || change.kept.contains(&column))
         };
-        let times = self.times(&columns, &changes, &lacks_time, lateness);
+        let times = self.times(&columns, (&changes, &are_earlier), &lacks_time, lateness);
 
         let flags =
             |test: &dyn Fn(&Change) -> bool| Arc::new(BooleanArray::from(Vec::from_iter(changes.iter().map(test))));
@@ -124,6 +141,9 @@ impl VersionRows {
         for column in 0..decoded.rows.num_columns() {
             columns.push(flags(&|change| is_unfit(change, column)));
         }
+        if self.first_copy == FirstCopy::Fails {
+            columns.push(Arc::new(BooleanArray::from(are_earlier)));
+        }
 
         decoded.rows = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         decoded.offsets = changes.iter().map(|change| change.offset).collect();
@@ -133,12 +153,13 @@ impl VersionRows {
     fn times(
         &self,
         columns: &[ArrayRef],
-        changes: &[Change],
+        (changes, are_earlier): (&[Change], &[bool]),
         lacks_time: &dyn Fn(&Change) -> bool,
         lateness: Option<&Lateness>,
     ) -> ArrayRef {
         let declared = self.time_column.map(|column| columns[column].as_primitive::<TimestampMicrosecondType>());
         let times = changes.iter().enumerate().map(|(at, change)| match declared {
+            _ if are_earlier[at] => BEFORE_ALL_US.saturating_sub(change.offset.0),
             Some(times) if times.is_valid(at) && !lacks_time(change) => times.value(at),
             _ => {
                 let watermark_us = lateness.and_then(|lateness| lateness.watermark_us(change.offset));

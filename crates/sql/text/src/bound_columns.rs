@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use daybook_types::ColumnId;
 use serde::{Deserialize, Serialize};
 
-pub use self::spelling::{BOUND_ALIAS, PolicyRow, VERSION_COLUMNS};
+pub use self::spelling::{BOUND_ALIAS, CAUSE_COLUMNS, PolicyRow, VERSION_COLUMNS};
 pub use self::wording::Wording;
 use crate::{Scope, SqlError, sqlstate, stored_name};
 

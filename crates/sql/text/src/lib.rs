@@ -25,8 +25,8 @@ pub mod sqlstate;
 mod token;
 
 pub use bound_columns::{
-    BOUND_ALIAS, BoundColumn, BoundColumns, ColumnMatch, FindColumns, PolicyRow, PresentColumn, VERSION_COLUMNS,
-    Wording,
+    BOUND_ALIAS, BoundColumn, BoundColumns, CAUSE_COLUMNS, ColumnMatch, FindColumns, PolicyRow, PresentColumn,
+    VERSION_COLUMNS, Wording,
 };
 pub use canonical::canonical;
 pub use cursor::TokenCursor;

@@ -83,6 +83,7 @@ pub use relation::changelog::{
 };
 pub use relation::selection::RowSelection;
 pub use resources::log_chunks::LogChunks;
+pub use resources::version_indexes::TableHistory;
 pub use resources::wake_ups::TopicWatch;
 pub use set::check::{Checked, Checker};
 pub use set::cycles::{refuse_cycle, refuse_new_cycles};

@@ -5,4 +5,5 @@ pub(crate) mod disk_budget;
 pub(crate) mod log_chunks;
 pub(crate) mod memory_budget;
 pub(crate) mod storage_ledger;
+pub(crate) mod version_indexes;
 pub(crate) mod wake_ups;

@@ -82,7 +82,8 @@ impl Catalog {
 
     /// Replaces [`Self::table_topics`]. The defaults of the topics change immediately.
     pub fn set_table_topics(&mut self, after: TableTopics) {
-        let has_changed = |topic: &&Arc<Topic>| self.table_topics.use_of(topic) != after.use_of(topic);
+        let role = |all: &TableTopics, topic: &Topic| (all.use_of(topic), all.keeps_history(topic));
+        let has_changed = |topic: &&Arc<Topic>| role(&self.table_topics, topic) != role(&after, topic);
         let changed = Vec::from_iter(self.topics().filter(has_changed).map(|topic| Topic::clone(topic)));
 
         self.table_topics = Arc::new(after);
@@ -243,8 +244,11 @@ impl Catalog {
     }
 
     fn put(&mut self, topic: Topic) -> Arc<Topic> {
-        let settings =
+        let mut settings =
             TopicSettings::with_table(&topic.configs, &self.topic_defaults, self.table_topics.use_of(&topic));
+        if self.table_topics.keeps_history(&topic) {
+            settings = TopicSettings { keeps_history: true, cleanup_compact: false, cleanup_delete: false, ..settings };
+        }
         let topic = Arc::new(Topic { settings, ..topic });
         let before = self.by_name.insert(topic.name.clone(), Arc::clone(&topic));
         self.by_id.insert(topic.id, Arc::clone(&topic));

@@ -10,6 +10,8 @@
 //! | Was created with a table | No retention, and only the records that the table accepts |
 //! | Is read by a table whose owner may alter it | No retention by age, unless a broker config has chosen one |
 //!
+//! The topic of a table that keeps all versions of its rows has no cleanup policy, whatever its configs say.
+//!
 //! Which topics have tables is not stored. Apply derives it from the properties of the SQL definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,10 @@ pub struct TableTopics {
     pub owned: BTreeSet<TopicId>,
     /// Those that a table reads whose owner may alter them. They have names, because a table can be older than its topic.
     pub kept: BTreeSet<String>,
+    /// Those of `owned` whose table keeps all versions of its rows.
+    pub owned_with_history: BTreeSet<TopicId>,
+    /// The same for `kept`.
+    pub kept_with_history: BTreeSet<String>,
 }
 
 /// How a table depends on a topic.
@@ -46,6 +52,10 @@ pub(crate) enum TableUse {
 }
 
 impl TableTopics {
+    pub(crate) fn keeps_history(&self, topic: &Topic) -> bool {
+        self.owned_with_history.contains(&topic.id) || self.kept_with_history.contains(topic.name.as_str())
+    }
+
     pub(crate) fn use_of(&self, topic: &Topic) -> Option<TableUse> {
         if self.owned.contains(&topic.id) {
             return Some(TableUse::Owned);

@@ -137,6 +137,8 @@ pub struct TopicSettings {
     pub dead_letters_enabled: bool,
     /// The defaults that it has instead of those of the brokers, because events or tables depend on it.
     pub own_defaults: OwnDefaults,
+    /// Whether its records are the versions of a table with the option `history`.
+    pub keeps_history: bool,
 }
 
 impl TopicSettings {
@@ -173,6 +175,7 @@ impl TopicSettings {
         };
         let policies: Vec<&str> = text("cleanup.policy").split(',').map(str::trim).collect();
         Self {
+            keeps_history: false,
             cleanup_compact: policies.contains(&"compact"),
             cleanup_delete: policies.contains(&"delete"),
             max_message_bytes: usize::try_from(number("max.message.bytes")).unwrap_or(0),

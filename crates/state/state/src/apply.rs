@@ -20,6 +20,7 @@
 //!   clock.
 //! - `steps.rs`, `as_of_history.rs`: which records are visible at an LSN, and how far back `AS OF` reads.
 //! - `append_lsns.rs`: the order of records in different partitions.
+//! - `kept_steps.rs`: the commits of tables that keep all versions of their rows.
 //! - `data_shards.rs`: spreading topics, ordering and placing their batches, and recovering data shards.
 //! - `timelines.rs`, `lost_epochs.rs`, `offset_jump.rs`, `promotion.rs`: a new history after entries were lost.
 //! - `kind.rs`, `kinds.rs`, `stored.rs`, `checkpoint.rs`, `digest.rs`: what checkpoints store and what members compare.
@@ -38,6 +39,7 @@ mod derived;
 mod digest;
 mod dispatch;
 mod events;
+mod kept_steps;
 mod kind;
 mod kinds;
 mod leases;
@@ -72,6 +74,7 @@ pub use change_counters::{CLOCK_TOPIC, ChangeCounters, Metadata};
 pub use data_shards::{Mismatch, MismatchKind, RecoveryPlan, SKIPPED_BATCHES, ShardOutline, StageProgress};
 pub use derived::{DerivedState, leader_epoch};
 pub use digest::Digest;
+pub use kept_steps::{KeptStep, KeptSteps};
 pub use kinds::members::MEMBERS_KEY;
 pub use lost_epochs::LostEpochs;
 pub use restore_error::RestoreError;

@@ -27,8 +27,8 @@ pub use sequences::{Sequences, SequencesOfDefinition};
 pub use sink_progress::{SinkProgress, SinkRequest, SinkRequests, StoredParkedRow, StoredSink};
 pub use source_progress::{SourceProgress, StoredSource};
 pub use stored::{
-    Definition, Dependency, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SKIPPED_RECORDS_KEY, SQL_ONLY_TOPIC_KEY,
-    ServerPause, connection_name, policy_name, property_key,
+    Definition, Dependency, HISTORY_KEY, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SKIPPED_RECORDS_KEY,
+    SQL_ONLY_TOPIC_KEY, ServerPause, connection_name, policy_name, property_key,
 };
 
 #[cfg(test)]

@@ -94,6 +94,9 @@ daybook_net::ipc::requests! {
     /// The first offset and the LSN of the first appends that have any of `offsets`. See [`Self::lsns_of`].
     AppendLsns pub fn append_lsns(id: PartitionId, offsets: Range<Offset>) -> Result<Vec<(Offset, Lsn)>, QueryError> =
         shard.derived.append_lsns(id, offsets).map_err(failed);
+    /// The next commits of a topic whose table keeps all versions. `None` for any other topic.
+    KeptSteps pub fn kept_steps(topic: TopicId, after: Lsn) -> Result<Option<crate::KeptSteps>, QueryError> =
+        shard.derived.kept_steps(topic, after).map_err(failed);
     /// The ends of those of `ids` that exist, and their approximate bytes if known.
     PartitionSizes pub fn partition_sizes(ids: Vec<PartitionId>) -> BTreeMap<PartitionId, (PartitionEnds, Option<u64>)> =
         ids.into_iter().filter_map(|id| Some((id, (shard.partition(id)?, shard.partition_bytes(id))))).collect();

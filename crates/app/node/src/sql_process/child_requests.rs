@@ -47,6 +47,10 @@ daybook_net::ipc::requests! {
         let sql = child.sql.clone();
         child.runtime.block_on(child.runtime.spawn(async move { sql.check_batch(&topic, &batch, scope).await }))?
     };
+    CheckRequest fn check_request(request: daybook_connector_statements::source::RequestCheck) -> Result<bool, SqlError> = {
+        let sql = child.sql.clone();
+        child.runtime.block_on(child.runtime.spawn(async move { sql.check_request(&request).await }))?
+    };
     /// The states of the tables and views that are placed on the members with a label.
     LabeledCopies fn labeled_copies() -> Vec<PlacedCopy> = child.labeled_copies()?;
     /// Has tables and views read up to `lsn` and write their checkpoints. Answers false if one has not done so in time.

@@ -142,6 +142,8 @@ pub struct Delivery {
     /// For a result that only grows: a column whose adjacent rows with equal values belong in one commit. They are
     /// divided only if they fill a whole batch.
     pub group_column: Option<&'static str>,
+    /// The columns that a parked row is shown without.
+    pub secret_columns: &'static [&'static str],
 }
 
 impl Default for Delivery {
@@ -153,6 +155,7 @@ impl Default for Delivery {
             publishes_long_loads: false,
             needs_recent_position: false,
             group_column: None,
+            secret_columns: &[],
         }
     }
 }

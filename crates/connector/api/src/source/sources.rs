@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use daybook_connector_statements::source::{
-    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceState,
-    SourceStatus, SqlError, TableName, UpstreamCounter, UpstreamTable, Verified, VerifyRequest,
+    CaughtUp, ConnectorPolicy, DatabaseSource, Polled, Promotion, SourceControl, SourceDefinition, SourceKind,
+    SourceState, SourceStatus, SqlError, TableName, UpstreamCounter, UpstreamTable, Verified, VerifyRequest,
 };
 use daybook_event_store::EventStore;
 use daybook_handle::{
@@ -91,6 +91,22 @@ impl Sources {
         if timeout(STOP_TIMEOUT, self.supervisor.close()).await.is_err() {
             tracing::error!("a source did not stop in time");
         }
+    }
+
+    /// The source `name`, for work that any member does. The error says why it must not work now.
+    pub fn active(&self, name: &str, kind: SourceKind) -> Option<Result<SourceContext, &'static str>> {
+        let environment = &self.supervisor.environment;
+        let definitions = self.shard().definitions();
+        let stored = definitions.get(name).filter(|stored| stored.kind == DefinitionKind::Source)?;
+        let source = environment.parse(stored).filter(|source| source.kind == kind)?;
+        Some(match () {
+            () if !environment.is_enabled => Err("this member was started without sources"),
+            () if source.paused => Err("the source is paused"),
+            () if (environment.owner_loss)(stored, &definitions).is_some() => {
+                Err("the source has stopped; see daybook.sources")
+            }
+            () => Ok(environment.context(&source, self.shard().clone())),
+        })
     }
 
     fn shard(&self) -> &ShardHandle {

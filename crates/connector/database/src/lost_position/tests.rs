@@ -1,4 +1,4 @@
-use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceInput, SourceKind};
 
 use super::*;
 
@@ -6,7 +6,7 @@ const KIND: SourceKind = SourceKind {
     names: &["postgres"],
     address: ("connection", ""),
     options: &[DATABASE_OPTIONS],
-    is_mirror: false,
+    input: SourceInput::Tables,
     upstream_objects: None,
 };
 

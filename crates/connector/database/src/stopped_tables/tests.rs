@@ -1,7 +1,7 @@
 //! Tests when a source tries a stopped table again, when it forgets the failure, and which tables may stop while the
 //! others continue.
 
-use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceInput, SourceKind};
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn source(options: &[(&str, &str)]) -> DatabaseSource {
         names: &["postgres"],
         address: ("connection", ""),
         options: &[DATABASE_OPTIONS],
-        is_mirror: false,
+        input: SourceInput::Tables,
         upstream_objects: None,
     };
     let options = [("connection", "host=db")].into_iter().chain(options.iter().copied());

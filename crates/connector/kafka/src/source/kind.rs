@@ -4,7 +4,7 @@
 //! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
-use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceKind, TLS_OPTIONS};
+use daybook_connector_statements::source::{MIRROR_OPTIONS, SourceInput, SourceKind, TLS_OPTIONS};
 
 use crate::source::mirror::KafkaUpstream;
 
@@ -31,7 +31,7 @@ pub const KIND: UpstreamKind = UpstreamKind {
         address: ("brokers", "host:9092"),
         options: &[OPTIONS, TLS_OPTIONS, MIRROR_OPTIONS],
         // It copies topics unchanged, and can be *promoted*, which ends the copy and lets clients write to them.
-        is_mirror: true,
+        input: SourceInput::Mirrored,
         upstream_objects: None,
     },
     upstream: |_| Box::new(KafkaUpstream),

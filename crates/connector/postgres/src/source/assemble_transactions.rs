@@ -43,6 +43,7 @@ use daybook_database::{
     CaptureStep, ComparisonInputs, CopyPosition, Envelope, Mark, Operation, OutboxEvent, Record, StoppedTables,
     TableEncoding, TableEvent, Value, tombstone,
 };
+use daybook_record::{USER_HEADER, header_of};
 use pg_walstream::{LogicalReplicationMessage, TupleData};
 use tokio::sync::watch;
 
@@ -63,6 +64,12 @@ use crate::source::value_to_json::Types;
 
 /// The approximate size of a step in bytes, chosen to suit one log entry.
 pub(crate) const STEP_BYTES: usize = 1024 * 1024;
+/// The prefix of the message with which an application names the user of a transaction, and the flag that makes it a part
+/// of that transaction.
+const USER_PREFIX: &str = "daybook.user";
+const TRANSACTIONAL: u8 = 1;
+/// Each later record of the transaction has that name.
+const USER_BYTES_MAX: usize = 1024;
 /// PostgreSQL counts from 2000.
 const EPOCH_US: i64 = 946_684_800_000_000;
 
@@ -313,6 +320,10 @@ impl Assembly {
                 self.delete(relation_id, &old_tuple, key_type == 'O' && self.logs_old_rows(relation_id), lsn)?;
             }
             M::Truncate { relation_ids, .. } => relation_ids.into_iter().try_for_each(|oid| self.truncate(oid, lsn))?,
+            M::Message { flags: TRANSACTIONAL, prefix, content, .. } if &*prefix == USER_PREFIX => {
+                let user = Bytes::copy_from_slice(&content[..content.len().min(USER_BYTES_MAX)]);
+                self.part.user = Some(header_of(USER_HEADER, Some(user)));
+            }
             M::Message { lsn, prefix, content, .. } => self.message(&prefix, &content, lsn)?,
             // Messages about types and origins are not needed. Types are looked up in the catalog.
             _ => {}
@@ -330,13 +341,15 @@ impl Assembly {
         // until that check, which follows this transaction.
         self.is_partly_out = true;
         let mut part = std::mem::take(&mut self.whole);
-        part.append(std::mem::take(&mut self.part));
+        let user = self.part.user.take();
+        part.append(std::mem::replace(&mut self.part, Gathered { user, ..Gathered::default() }));
         self.finish_records(&mut part)?;
         Ok(Some(self.step(part, true)))
     }
 
     /// Ends the open transaction. Returns a step if one is due, and need not wait for a check of the catalog.
     fn commit(&mut self, end_lsn: u64) -> Result<Option<CaptureStep>, CaptureError> {
+        self.part.user = None;
         if let Some(transaction) = self.open.take() {
             for (oid, fingerprint) in transaction.fingerprints {
                 self.progress.tables.entry(oid).or_default().described = fingerprint;

@@ -324,10 +324,7 @@ impl Capture {
     fn stream(&mut self, mut connection: Connection) -> Result<(), CaptureError> {
         let names: Vec<_> = publication::names(&self.source).iter().map(|name| quote_identifier(name)).collect();
         let names = names.join(",");
-        let mut options = vec![("proto_version", "1"), ("publication_names", names.as_str())];
-        if self.source.outbox_messages.is_some() {
-            options.push(("messages", "true"));
-        }
+        let options = [("proto_version", "1"), ("publication_names", names.as_str()), ("messages", "true")];
         let lsn = self.assembly.progress.lsn;
         let start = build_start_replication_sql(&self.source.slot, lsn, &options).map_err(from_library)?;
         self.assembly.awaited.send_replace(Awaited::of(&mut connection)?);

@@ -46,6 +46,9 @@ pub(crate) struct History {
     /// The position from which the source has read this slot, if that is known.
     since: Option<u64>,
     last: Option<Fingerprint>,
+    /// Whether `last` is from a stream with messages, which has more transactions. Under rules older than 10, only the stream of a
+    /// source with the option `outbox_messages` had them.
+    has_messages: bool,
     /// Events before this position can be read a second time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeats_before: Option<u64>,
@@ -194,6 +197,7 @@ impl History {
     pub fn note(&mut self, message: &LogicalReplicationMessage) -> Option<u64> {
         let (last, end) = Fingerprint::of(message)?;
         self.last = Some(last);
+        self.has_messages = true;
         Some(end)
     }
 
@@ -308,7 +312,7 @@ fn find_loss(
     }
 
     let is_confirmed = slot.is_some_and(|slot| slot.confirmed_lsn == lsn);
-    let found = if is_confirmed || history.is_unknown() { None } else { last_before(queries, source, lsn)? };
+    let found = if is_confirmed || history.is_unknown() { None } else { last_before(queries, source, history, lsn)? };
     // The previous reader can have confirmed more before it released the slot.
     let confirmed_lsn = slot::look(queries, name)?.0.unwrap_or_default().confirmed_lsn;
     if !history.agrees(confirmed_lsn, found) {
@@ -398,6 +402,7 @@ fn copied_upto(progress: &PostgresProgress) -> u64 {
 fn last_before(
     queries: &mut Connection,
     source: &DatabaseSource,
+    history: &History,
     lsn: u64,
 ) -> Result<Option<Fingerprint>, CaptureError> {
     let names = Vec::from_iter(publication::names(source).iter().map(|name| quote_identifier(name))).join(",");
@@ -411,7 +416,7 @@ fn last_before(
         literal(&source.slot),
         format_lsn(lsn),
         literal(&names),
-        source.outbox_messages.is_some()
+        history.has_messages || source.outbox_messages.is_some()
     );
 
     queries.accept_unchecked_text(true)?;

@@ -4,7 +4,7 @@
 //! refuse unknown options.
 
 use daybook_connector_api::source::UpstreamKind;
-use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind, TLS_OPTIONS};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceInput, SourceKind, TLS_OPTIONS};
 
 use crate::source::upstream::PostgresUpstream;
 
@@ -26,7 +26,7 @@ pub const KIND: UpstreamKind = UpstreamKind {
         names: &["postgres", "postgresql"],
         address: ("connection", "postgresql://user@host:5432/database"),
         options: &[DATABASE_OPTIONS, OPTIONS, TLS_OPTIONS],
-        is_mirror: false,
+        input: SourceInput::Tables,
         upstream_objects: Some("replication slot and publications"),
     },
     upstream: |_| Box::new(PostgresUpstream::default()),

@@ -108,7 +108,7 @@ impl Agent {
         route.check_parameters(request.uri()).map_err(|problem| problem.body())?;
 
         let allowed = match route.permission {
-            Permission::Public | Permission::SignedIn | Permission::ByHandler(_) => Ok(()),
+            Permission::Public | Permission::OwnSecret(_) | Permission::SignedIn | Permission::ByHandler(_) => Ok(()),
             Permission::Cluster(operation) => self.client.authorize(operation, Resource::CLUSTER),
             Permission::Administrator => self.client.authorize_administrator(&route.path),
         };

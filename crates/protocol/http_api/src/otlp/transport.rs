@@ -5,7 +5,6 @@
 //! that memory is reserved as bytes arrive, and decompression does not run on the threads of connections.
 
 use std::future::ready;
-use std::io::Read;
 use std::time::Duration;
 
 use axum::Json;
@@ -15,8 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use daybook_listen::Upload;
-use daybook_listen::route::JSON;
-use flate2::bufread::MultiGzDecoder;
+use daybook_listen::route::{JSON, gunzip};
 use futures::StreamExt;
 use http_body_util::{BodyExt, Full};
 use prost::Message;
@@ -170,12 +168,8 @@ impl Payload {
             return Ok(self.bytes);
         }
 
-        let mut message = Vec::new();
-        let mut decoder = MultiGzDecoder::new(&self.bytes[..]).take(MESSAGE_BYTES_MAX as u64 + 1);
-        if decoder.read_to_end(&mut message).map_err(ExportError::malformed)? > MESSAGE_BYTES_MAX {
-            return Err(ExportError::TooLarge { max: MESSAGE_BYTES_MAX, unit: "bytes after decompression" });
-        }
-        Ok(message.into())
+        let message = gunzip(&self.bytes, MESSAGE_BYTES_MAX).map_err(ExportError::malformed)?;
+        message.ok_or(ExportError::TooLarge { max: MESSAGE_BYTES_MAX, unit: "bytes after decompression" })
     }
 }
 

@@ -17,10 +17,11 @@ pub fn routes(api: TopicApi) -> Routes {
     let reads = ByHandler("READ on the topic");
     let lines = Route::get(PATH, "Read, search or follow committed records", reads);
     let one = Route::get("/topics/{topic}/records/{partition}/{offset}", "Get one whole record", reads);
+    let write = Route::post(PATH, "Write records", ByHandler("WRITE on the topic"));
 
     Routes::group("Records", api)
         .add(lines.returns::<browse::RecordLine>(200, browse::MEDIA_TYPE), browse::stream)
         .add(one.returns::<record_json::ShownRecord>(200, JSON), browse::one)
-        .add(Route::post(PATH, "Write records", ByHandler("WRITE on the topic")).on_leader(), produce::produce)
+        .add(write.accepts::<produce::NewRecords>(JSON).on_leader(), produce::produce)
         .finish()
 }

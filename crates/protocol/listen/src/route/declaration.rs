@@ -35,6 +35,8 @@ struct ServerSentEvent {
 pub enum Permission {
     /// Credentials are ignored.
     Public,
+    /// No sign-in. The handler checks the secret that the text names, and succeeds only with it.
+    OwnSecret(&'static str),
     SignedIn,
     /// The client must be signed in. The handler checks the rights that the text names.
     ByHandler(&'static str),

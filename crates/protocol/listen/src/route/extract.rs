@@ -7,6 +7,7 @@
 //! A body reserves its memory in `UPLOADS`, a budget that is counted for each user, as its bytes arrive. `run_sized`
 //! keeps the parsing of a large body from delaying other connections.
 
+use std::io::Read;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use daybook_auth::{Identity, Resource};
+use flate2::bufread::MultiGzDecoder;
 use futures::StreamExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -113,7 +115,41 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-pub(crate) async fn read_body(request: Request) -> Result<(Bytes, Upload), Problem> {
+/// Reads a body, and decompresses it. It counts towards the client's upload limit until the second value is dropped.
+pub async fn read_body(request: Request) -> Result<(Bytes, Upload), Problem> {
+    let encoding = request.headers().get(header::CONTENT_ENCODING).map(|name| name.as_bytes().to_ascii_lowercase());
+    match encoding.as_deref() {
+        None | Some(b"identity") => receive_body(request).await,
+        Some(b"gzip" | b"x-gzip") => {
+            let (compressed, mut memory) = receive_body(request).await?;
+            let body = run_sized(BODY_BYTES_MAX, || gunzip(&compressed, BODY_BYTES_MAX));
+            let body = body.map_err(|error| Problem::malformed(format!("the body is not valid gzip: {error}")))?;
+            let too_large =
+                || Problem::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes after decompression"));
+            let body = body.ok_or_else(too_large)?;
+            memory.resize(body.len()).map_err(|full| Problem::too_many_requests(full.to_string()))?;
+            Ok((body, memory))
+        }
+        Some(_) => {
+            let detail = "send the body as it is, or with Content-Encoding: gzip";
+            Err(Problem::new(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                "unsupported-encoding",
+                "unsupported encoding",
+                detail,
+            ))
+        }
+    }
+}
+
+/// `None` if the result would have more than `bytes_max` bytes.
+pub fn gunzip(compressed: &[u8], bytes_max: usize) -> std::io::Result<Option<Bytes>> {
+    let mut bytes = Vec::new();
+    MultiGzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    Ok((bytes.len() <= bytes_max).then(|| bytes.into()))
+}
+
+async fn receive_body(request: Request) -> Result<(Bytes, Upload), Problem> {
     let mut memory = UPLOADS.begin(request.extensions().get().map_or("", Identity::name));
     let mut chunks = request.into_body().into_data_stream();
     let mut body = Vec::new();

@@ -7,6 +7,7 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use daybook_auth::{Access, Identity, SignedIn};
@@ -33,6 +34,8 @@ pub struct ForwardedRequest {
     method: String,
     uri: String,
     last_event_id: Option<Vec<u8>>,
+    #[serde(default)]
+    content_type: Option<Vec<u8>>,
     pub body: Bytes,
 }
 
@@ -49,9 +52,10 @@ impl ForwardedRequest {
         let method = request.method().to_string();
         let uri = request.uri().to_string();
         let last_event_id = request.headers().get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
+        let content_type = request.headers().get(CONTENT_TYPE).map(|name| name.as_bytes().to_vec());
 
         let (body, memory) = read_body(request).await?;
-        Ok((Self { client: client.export(), method, uri, last_event_id, body }, memory))
+        Ok((Self { client: client.export(), method, uri, last_event_id, content_type, body }, memory))
     }
 
     /// The client who has sent the request.
@@ -63,6 +67,9 @@ impl ForwardedRequest {
         let mut request = Request::builder().method(&*self.method).uri(self.uri).extension(access.import(self.client));
         if let Some(id) = self.last_event_id {
             request = request.header(LAST_EVENT_ID, id);
+        }
+        if let Some(name) = self.content_type {
+            request = request.header(CONTENT_TYPE, name);
         }
 
         let response = match request.body(Body::from(self.body)) {

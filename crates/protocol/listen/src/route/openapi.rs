@@ -74,7 +74,7 @@ fn operation(route: &Route, named: &mut NamedSchemas) -> Value {
         "responses": { "default": { "description": "An error" } },
     });
 
-    if route.permission == Permission::Public {
+    if matches!(route.permission, Permission::Public | Permission::OwnSecret(_)) {
         operation["security"] = json!([]);
     }
     if let Some(body) = &description.body {
@@ -97,6 +97,7 @@ fn operation(route: &Route, named: &mut NamedSchemas) -> Value {
 fn requirement(permission: Permission) -> String {
     match permission {
         Permission::Public => "Needs no sign-in.".to_owned(),
+        Permission::OwnSecret(secret) => format!("Needs no sign-in, but {secret}."),
         Permission::SignedIn => "Needs a sign-in.".to_owned(),
         Permission::ByHandler(rights) => format!("Needs {rights}."),
         Permission::Cluster(operation) => format!("Needs {operation} on the cluster."),

@@ -179,7 +179,7 @@ impl DatabaseSource {
     /// not read a database.
     pub fn of(definition: &SourceDefinition) -> Result<Self, SqlError> {
         let SourceDefinition { name, kind, .. } = definition;
-        if kind.is_mirror {
+        if !kind.has_tables() {
             return Err(SqlError::unsupported(format!("source {name} reads {kind}, which has no tables"))
                 .with_hint("Query its topics, or use CREATE TABLE … FROM TOPIC."));
         }

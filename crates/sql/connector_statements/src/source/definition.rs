@@ -87,7 +87,7 @@ impl SourceDefinition {
         };
 
         // This only checks the options. The parsed form is not kept.
-        if !kind.is_mirror {
+        if kind.has_tables() {
             DatabaseSource::of(&source)?;
         }
         Ok(source)

@@ -2,7 +2,8 @@
 //! accepts. Each connector declares its own, and the parser of `CREATE SOURCE` gets the list. So this crate can check a
 //! statement without depending on the connectors.
 //!
-//! A kind either captures the tables of a database, or is a *mirror*, which copies topics or streams unchanged.
+//! A kind captures the tables of a database, or is a *mirror*, which copies topics or streams unchanged, or receives
+//! requests.
 //!
 //! A *connection* is a named object (`CREATE CONNECTION`) from which a source can take its address and credentials.
 
@@ -78,13 +79,25 @@ pub struct SourceKind {
     pub address: (&'static str, &'static str),
     /// All options, in groups.
     pub options: &'static [&'static [&'static str]],
-    /// Whether it copies topics or streams unchanged and can be promoted. The other kinds read tables.
-    pub is_mirror: bool,
+    pub input: SourceInput,
     /// What a source creates in the upstream system, for messages.
     pub upstream_objects: Option<&'static str>,
 }
 
+/// What a kind of source reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceInput {
+    Tables,
+    /// Topics or streams, which it copies unchanged. Only such a source can be promoted.
+    Mirrored,
+    Requests,
+}
+
 impl SourceKind {
+    pub fn has_tables(&self) -> bool {
+        self.input == SourceInput::Tables
+    }
+
     pub fn name(&self) -> &'static str {
         self.names[0]
     }

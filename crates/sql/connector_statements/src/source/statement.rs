@@ -26,7 +26,9 @@ use crate::options::{
     refuse_redirected_secrets,
 };
 use crate::source::kind::{ADDRESS_OPTIONS, FIXED};
-use crate::source::{DatabaseSource, Promotion, SourceDefinition, SourceKind, SqlError, TableName, TableSelection};
+use crate::source::{
+    DatabaseSource, Promotion, SourceDefinition, SourceInput, SourceKind, SqlError, TableName, TableSelection,
+};
 
 /// The name of the source in `PREVIEW SOURCE`. Its prefix is reserved, so no stored position belongs to it.
 pub(super) const PREVIEW_NAME: &str = "pg_preview";
@@ -217,7 +219,7 @@ impl SourceDefinition {
             }
             Alteration::Pause => self.with("paused", Some("true".to_owned())),
             Alteration::Resume => self.with("paused", None)?.with("promotion", None),
-            Alteration::Promote { .. } if !self.kind.is_mirror => {
+            Alteration::Promote { .. } if self.kind.input != SourceInput::Mirrored => {
                 Err(SqlError::unsupported(format!("a source FROM {} cannot be promoted", self.kind))
                     .with_hint("DROP SOURCE ends it and keeps its data."))
             }
@@ -238,7 +240,7 @@ fn create(cursor: &mut TokenCursor<'_>, kinds: &[SourceKind]) -> Result<SourceSt
 
     let clause = cursor.position();
     let with_tables = cursor.accept(&["FOR"]);
-    if with_tables && kind.is_mirror {
+    if with_tables && !kind.has_tables() {
         return Err(SqlError::syntax(format!("{kind} has no tables")).with_hint("Remove the FOR clause.").at(clause));
     }
     if with_tables {

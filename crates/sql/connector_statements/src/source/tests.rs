@@ -2,20 +2,25 @@ use proptest::prelude::*;
 
 use crate::source::{
     Alteration, DATABASE_OPTIONS, DatabaseSource, MIRROR_OPTIONS, Promotion, SnapshotMode, SourceDefinition,
-    SourceKind, SourceStatement, TableName, TableSelection,
+    SourceInput, SourceKind, SourceStatement, TableName, TableSelection,
 };
 
 const POSTGRES: SourceKind = SourceKind {
     names: &["postgres", "postgresql"],
     address: ("connection", "host=db"),
     options: &[DATABASE_OPTIONS, &["slot"]],
-    is_mirror: false,
+    input: SourceInput::Tables,
     upstream_objects: None,
 };
 const KINDS: &[SourceKind] = &[
     POSTGRES,
     SourceKind { names: &["mysql"], options: &[DATABASE_OPTIONS], ..POSTGRES },
-    SourceKind { names: &["kurrentdb"], options: &[&["connection"], MIRROR_OPTIONS], is_mirror: true, ..POSTGRES },
+    SourceKind {
+        names: &["kurrentdb"],
+        options: &[&["connection"], MIRROR_OPTIONS],
+        input: SourceInput::Mirrored,
+        ..POSTGRES
+    },
 ];
 
 const SHOP: &str = "CREATE SOURCE shop FROM POSTGRES (

@@ -41,7 +41,8 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     let width = scan.projected_schema.fields().len();
     let [record_key, version_time, partition, offset, exists] = std::array::from_fn(|at| all[2 * width + at].clone());
 
-    let are_unfit = &all[all.len() - width..];
+    let are_unfit = &all[2 * width + 5..];
+    let is_unknown = are_unfit.get(width).cloned();
 
     // A change takes the values that it lacks from the previous one. A deletion lacks even the key columns.
     let same_row = [record_key];
@@ -70,7 +71,13 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
     let flags = Vec::from_iter(flags.into_iter().map(|(_, flag)| flag));
 
     let ties = vec![partition, offset];
-    let kept = [named_like(values, join.right.schema()), ties.clone(), vec![version_time.clone(), exists], flags];
+    let kept = [
+        named_like(values, join.right.schema()),
+        ties.clone(),
+        vec![version_time.clone(), exists],
+        flags,
+        Vec::from_iter(is_unknown.clone()),
+    ];
     Ok(Lookup {
         right: LogicalPlanBuilder::from(changes).window(calls)?.project(kept.concat())?.build()?,
         keys: conditions.keys,
@@ -79,6 +86,7 @@ pub(super) fn lookup(join: &Join, time: &Expr, conditions: Conditions, names: &d
         ties,
         is_match,
         unfit,
+        is_unknown,
     })
 }
 

@@ -52,24 +52,27 @@ impl CheckCache {
             return Ok(None);
         }
 
-        let schema = table.schema();
-        let mut checks = table.checks.clone();
+        self.of_rows(&table.name, table.schema(), table.checks.clone()).map(Some)
+    }
+
+    /// The same for rows of `schema`. `name` is that of a table or of another definition.
+    pub fn of_rows(&self, name: &str, schema: SchemaRef, mut checks: Vec<Check>) -> Result<Arc<Checks>, SqlError> {
         checks.sort_by(|one, other| one.name.cmp(&other.name));
-        let known = self.by_table.lock().get(&table.name).cloned();
+        let known = self.by_table.lock().get(name).cloned();
         if let Some(known) = known.filter(|known| known.schema == schema && known.checks == checks) {
-            return Ok(Some(known));
+            return Ok(known);
         }
 
         let context = context_of_rows(&schema);
         let plan = plan(&context, &checks).map_err(|error| SqlError { position: None, ..error })?;
-        let planned = Arc::new(Checks { table: table.name.clone(), schema, checks, context, plan });
+        let planned = Arc::new(Checks { table: name.to_owned(), schema, checks, context, plan });
 
         let mut by_table = self.by_table.lock();
         if by_table.len() >= CACHED_MAX {
             by_table.clear();
         }
-        by_table.insert(table.name.clone(), Arc::clone(&planned));
-        Ok(Some(planned))
+        by_table.insert(name.to_owned(), Arc::clone(&planned));
+        Ok(planned)
     }
 }
 

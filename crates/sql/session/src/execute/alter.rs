@@ -86,6 +86,15 @@ pub(crate) async fn alter_relation(session: &mut SessionState, alter: &Alter) ->
             let action = TableAction::SetOnError { skips: skips_on_error(options[ON_ERROR_OPTION].as_deref())? };
             return Box::pin(execute_write(session, Work::AlterTable(&name, &[action]))).await;
         }
+        AlterAction::SetOptions(options)
+            if found.kind == DefinitionKind::Table
+                && options.get(daybook_sql_catalog::HISTORY_OPTION).is_some_and(Option::is_some) =>
+        {
+            super::table_history::check_history(session, found.table()?)?;
+            let kept = found.unkept_topic().map(|topic| Change::Annotate(vec![found.keep_topic(topic)]));
+            let changes = [Change::SetOptions { name, options }].into_iter().chain(kept).collect();
+            return change_together(session, changes).await.map(|()| done(tag));
+        }
         AlterAction::SetOptions(options) => Change::SetOptions { name, options },
         AlterAction::Table(actions) => {
             return Box::pin(execute_write(session, Work::AlterTable(&name, &actions))).await;

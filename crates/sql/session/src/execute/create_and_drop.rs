@@ -105,7 +105,7 @@ async fn define_table(
 ) -> Result<Answer, SqlError> {
     let (statement, options) = statement.split_row_options()?;
     let table = statement.definition.clone();
-    let options = row_option_changes(&table, options)?;
+    let options = row_option_changes(session, &table, options)?;
     let is_skipped = skips_table(&session.definitions(), &table);
     if !is_skipped {
         refuse_ignored_removals(&session.definitions(), &table)?;
@@ -452,9 +452,13 @@ async fn drop_each(session: &mut SessionState, drop: &Drop) -> Result<Answer, Sq
 
 /// The changes that give a new table the options of its stored rows.
 pub(super) fn row_option_changes(
+    session: &SessionState,
     table: &TableDefinition,
     options: BTreeMap<String, String>,
 ) -> Result<Vec<DefinitionChange>, SqlError> {
+    if options.contains_key(daybook_sql_catalog::HISTORY_OPTION) {
+        super::table_history::check_history(session, table)?;
+    }
     options.into_iter().map(|(name, value)| table_option_change(table, &name, Some(value))).collect()
 }
 

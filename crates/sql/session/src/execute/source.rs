@@ -119,7 +119,7 @@ pub(super) async fn map_position(privileges: &Privileges, source: &str, position
 async fn preview_source(session: &mut SessionState, source: &SourceDefinition) -> Result<Answer, SqlError> {
     uses_of_source(&session.definitions(), source)?;
     let control = source_control(&session.shared)?;
-    if source.kind.is_mirror {
+    if !source.kind.has_tables() {
         control.examine(source, true).await?;
     }
     previewed(control.tables(source).await?)
@@ -133,7 +133,7 @@ async fn create_source(
     refuse_system_name(&source.name)?;
     check_first_name(&session.definitions(), DefinitionKind::Source, source.first_name())?;
     let uses = uses_of_source(&session.definitions(), source)?;
-    let mut notices = source_control(&session.shared)?.examine(source, true).await?;
+    let mut notices = examine(&session.shared, source, true).await?;
     notices.extend(source.has_stored_secret().then(|| STORED_SECRET.to_owned()));
 
     let kind = DefinitionKind::Source;
@@ -150,6 +150,14 @@ async fn create_source(
     notices.extend(wait_for_source(&session.shared, &session.settings, &source.name).await?);
     notices.extend(source_omissions::notice(&session.privileges, &source.name, |_| true));
     Ok(notices)
+}
+
+/// Checks that the source can work, and returns warnings.
+async fn examine(shared: &EngineContext, source: &SourceDefinition, is_new: bool) -> Result<Notices, SqlError> {
+    if let Some(condition) = source.options().text("check") {
+        shared.request_check(&source.name, condition)?;
+    }
+    source_control(shared)?.examine(source, is_new).await
 }
 
 /// Waits until the source captures all new changes. Returns a notice if it does not yet.
@@ -182,7 +190,7 @@ async fn alter_source(session: &mut SessionState, name: &str, alteration: &Alter
         Alteration::Pause | Alteration::Resume | Alteration::Promote { force: true } => {}
         Alteration::Promote { .. } if before.promotion != Promotion::None => {}
         Alteration::CopyTable(table) => check_copy(&session.shared, &source, table).await?,
-        _ => notices = source_control(&session.shared)?.examine(&source, false).await?,
+        _ => notices = examine(&session.shared, &source, false).await?,
     }
 
     notices.extend(new_mask_notices(&session.shared, &before, &source));
@@ -212,7 +220,7 @@ pub(crate) async fn replace_source(
 ) -> Result<Vec<String>, SqlError> {
     let (before, altered) = defined_source(&session.shared, &source.name)?;
     let uses = uses_of_source(&session.definitions(), source)?;
-    let mut notices = source_control(&session.shared)?.examine(source, false).await?;
+    let mut notices = examine(&session.shared, source, false).await?;
     notices.extend(new_mask_notices(&session.shared, &before, source));
 
     let name = source.name.clone();

@@ -145,6 +145,10 @@ async fn past(
     position: PastPosition,
     wait_limit: WaitLimit<'_>,
 ) -> Result<Cut, SqlError> {
+    if let Some(lsn) = lsn_in_histories(uses, position).await {
+        return Ok(without_offsets(lsn));
+    }
+
     let found = shard.nearest_cut(position);
     if matches!(found, NearestCut::Exact(_)) || uses.replays {
         return accept(shard, found, wait_limit.notices);
@@ -163,6 +167,25 @@ async fn past(
         }
     };
     lsn.and_then(|lsn| retained(uses, lsn)).map_or_else(|| accept(shard, found, wait_limit.notices), Ok)
+}
+
+/// The exact LSN for `position`, if the statement reads only tables that keep all versions back to it.
+async fn lsn_in_histories(uses: &Uses, position: PastPosition) -> Option<Lsn> {
+    let has_other_inputs = uses.replays || !uses.views.is_empty();
+    if has_other_inputs || uses.tables.iter().any(|table| table.history.is_none()) {
+        return None;
+    }
+
+    let mut last = None;
+    for history in uses.tables.iter().flat_map(|table| &table.history) {
+        // If the index fails, the stored rows or the topic can still give the answer.
+        let lsn = match position {
+            PastPosition::Lsn(lsn) => (history.reach(lsn).await.ok()?.start() <= lsn).then_some(lsn),
+            PastPosition::Time(time) => history.last_change_until(time).await.ok()?,
+        };
+        last = last.max(Some(lsn?));
+    }
+    last
 }
 
 /// A position without offsets, if the statement reads only tables whose retained changes reach back to `lsn`.

@@ -66,6 +66,9 @@ pub(crate) fn refuse_compacted_versions(shard: &ShardClient, inputs: &[Arc<Relat
 impl PastRead {
     /// Checks now, and again after the last row, because retention can run during the scan.
     pub fn guard(self, rows: SendableRecordBatchStream) -> Result<SendableRecordBatchStream, SqlError> {
+        if self.relations.is_empty() {
+            return Ok(rows);
+        }
         if self.notices.is_none() {
             self.check(|relation| Ok(self.is_incomplete(relation)))?;
         }

@@ -22,8 +22,8 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_query::{SqlError, forward_scan};
 use daybook_sql_catalog::SqlCatalog;
-use daybook_table::Relation;
-use daybook_text::{VERSION_COLUMNS, sqlstate};
+use daybook_table::{IndexedVersions, Relation, versions_schema};
+use daybook_text::sqlstate;
 use daybook_types::Lsn;
 use daybook_view::{RowVersions, Shortened, ShortenedBy, SnapshotError, TableHandle};
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use crate::context::read_at::ReadAt;
 use crate::scan::relations::TopicScan;
 use crate::scan::scan_error::{PASSED, table_error};
+use crate::scan::table_history::HistoryScan;
 use crate::scan::table_lookup::key_values;
 
 #[derive(Clone, Debug)]
@@ -74,12 +75,16 @@ impl VersionScan {
         };
 
         let columns = scan.relation.schema();
-        if let Some(column) = VERSION_COLUMNS.into_iter().find(|column| columns.index_of(column).is_ok()) {
+        let schema = versions_schema(columns, table.history.is_some());
+        if let Some(column) = schema.fields()[columns.fields().len()..]
+            .iter()
+            .map(|field| field.name())
+            .find(|column| columns.index_of(column).is_ok())
+        {
             let message = format!("row_versions adds the column \"{column}\", which table \"{name}\" already has");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).with_hint("read the table with AS OF"));
         }
 
-        let schema = RowVersions::schema_of(columns);
         let captured = definitions.get(&table.rows.name()).and_then(|item| item.captured());
         let mut successors = Vec::new();
         if let (Some(captured), Relation::Table { definition, .. }) = (captured, &*scan.relation) {
@@ -120,6 +125,26 @@ impl VersionScan {
             Relation::Events { .. } => None,
         };
         let at = self.at.lsn();
+        if let Some(history) = &self.table.history {
+            let versions = history.reach(at).await.map_err(external)?;
+            if versions.start() <= at {
+                self.refuse_replaced_columns(projection, versions.start()).map_err(external)?;
+                let scan = HistoryScan {
+                    schema: self.schema(),
+                    reader: Arc::clone(&history.reader),
+                    versions,
+                    read: IndexedVersions::versions,
+                    lsn: at,
+                    keys,
+                    projection: projection.map(<[usize]>::to_vec),
+                };
+                return scan.plan(&self.at);
+            }
+            let message =
+                format!("the history of table \"{}\" begins at LSN {}", self.table.rows.name(), versions.start());
+            return Err(external(SqlError::new(PASSED, message).with_hint("read a later position")));
+        }
+
         let name = self.table.rows.name();
         let versions = self.open(at, keys.as_deref()).await.map_err(|error| unreadable(&name, error))?;
         self.refuse_replaced_columns(projection, versions.first).map_err(external)?;
@@ -141,7 +166,7 @@ impl VersionScan {
             self.at.notices.push(
                 SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
                     .with_detail("its source stores transactions that arrive together at one LSN")
-                    .with_hint("for every change, keep all records of its topic and read records('topic')"),
+                    .with_hint("to keep every version, set the option history = 'all' of the table"),
             );
         }
 

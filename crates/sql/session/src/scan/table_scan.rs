@@ -28,7 +28,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use daybook_handle::Cut;
 use daybook_query::SqlError;
 use daybook_table::write::{KeySet, WritableTable};
-use daybook_table::{Relation, RelationTable, TableDefinition, Uncommitted};
+use daybook_table::{IndexedVersions, Relation, RelationTable, TableDefinition, Uncommitted};
 use daybook_text::sqlstate;
 use daybook_view::{ScanParts, SnapshotError, TableHandle};
 use futures::{StreamExt, TryStreamExt};
@@ -39,6 +39,7 @@ use crate::scan::index_scan::read_range;
 use crate::scan::relations::TopicScan;
 use crate::scan::scan_error::{PASSED, table_error};
 use crate::scan::stored_scan::StoredScan;
+use crate::scan::table_history::HistoryScan;
 use crate::scan::table_lookup::key_values;
 
 /// The stored rows that a scan returns.
@@ -114,6 +115,21 @@ impl TopicScan {
                 // After the internal error `PASSED`, the statement tries a later position.
                 if self.at.rules().may_choose_again {
                     return Err(external(SqlError::new(PASSED, error.to_string())));
+                }
+                if let Some(history) = table.history.as_ref().filter(|_| own.is_none())
+                    && let lsn = self.at.lsn()
+                    && let Some(versions) = history.reach(lsn).await.ok().filter(|versions| versions.start() <= lsn)
+                {
+                    let scan = HistoryScan {
+                        schema: self.schema(),
+                        reader: Arc::clone(&history.reader),
+                        versions,
+                        read: IndexedVersions::rows,
+                        lsn,
+                        keys,
+                        projection: projection.map(<[usize]>::to_vec),
+                    };
+                    return scan.plan(&self.at).map(Some);
                 }
                 return self.fall_back_to_replay(
                     definition,

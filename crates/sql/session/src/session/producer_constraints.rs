@@ -168,6 +168,13 @@ impl EngineContext {
                 return Ok(None);
             }
 
+            let has_author = |record: &Record| record.headers.iter().any(daybook_record::is_author_header);
+            if let Some(record) = chunk.iter().position(has_author).filter(|_| topic.settings.keeps_history) {
+                let message =
+                    "only SQL may set the headers daybook-user and daybook-transaction for a table with a history";
+                return Ok(Some((checked + record, SqlError::new(sqlstate::DATA_EXCEPTION, message))));
+            }
+
             let count = chunk.len();
             if let Some((record, error)) = self.first_invalid(&topic, &tables, chunk).await? {
                 return Ok(Some((checked + record, error)));

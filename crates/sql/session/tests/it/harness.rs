@@ -10,7 +10,7 @@ use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
 use daybook_auth::{Access, AccessOptions};
 use daybook_command::{AppendBatch, Command, CreateTopic, Outcome};
-use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceKind};
+use daybook_connector_statements::source::{DATABASE_OPTIONS, SourceInput, SourceKind};
 use daybook_handle::{ShardClient, ShardHandle};
 use daybook_record::{BatchBuilder, Compression, Record};
 use daybook_session::{Answer, Session, Sql, SqlError, SqlOptions, SqlParts, to_sql_error};
@@ -37,7 +37,7 @@ const POSTGRES: SourceKind = SourceKind {
     names: &["postgres"],
     address: ("connection", "host=db"),
     options: &[DATABASE_OPTIONS],
-    is_mirror: false,
+    input: SourceInput::Tables,
     upstream_objects: None,
 };
 

@@ -2,8 +2,7 @@
 //!
 //! A table without `FROM TOPIC` *owns* its topic, which is created and deleted with it. Its `WITH` can set the name,
 //! the partitions and the configs of that topic, as in `WITH (partitions = 4, retention.ms = 86400000)`. By default,
-//! the topic is named after the table. The options `retain`, `members` and `on_error` concern the rows instead, so any
-//! table can have them.
+//! the topic is named after the table. Options such as `retain` concern the rows instead, so any table can have them.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,7 @@ use crate::definition::OwnTopic;
 
 /// The options that concern the rows of the table, and not its topic: how long it keeps earlier rows, which members of
 /// the cluster store it, and whether it skips invalid records.
-const ROW_OPTIONS: [&str; 3] = ["retain", "members", "on_error"];
+const ROW_OPTIONS: [&str; 5] = ["retain", "history", "before_capture", "members", "on_error"];
 /// The most partitions of a table's own topic. The commit of a transaction names each partition of its topics, and must
 /// stay small.
 const PARTITIONS_MAX: i32 = 1000;
@@ -87,7 +86,7 @@ pub(super) fn row_options(cursor: &mut TokenCursor<'_>) -> Result<BTreeMap<Strin
     while options.is_empty() || cursor.accept_token(&Token::Comma) {
         let Some(name) = ROW_OPTIONS.into_iter().find(|name| cursor.accept(&[&name.to_ascii_uppercase()])) else {
             return Err(cursor
-                .unexpected("retain, members or on_error")
+                .unexpected("retain, history, before_capture, members or on_error")
                 .with_hint("set the configs of a topic with `daybook topic alter`"));
         };
         cursor.expect_token(&Token::Eq)?;

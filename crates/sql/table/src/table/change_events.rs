@@ -16,7 +16,7 @@
 //! event or a tombstone removes a row with the same call, and a truncation removes all rows.
 
 use bytes::Bytes;
-use daybook_record::Record;
+use daybook_record::{REPAIR_HEADER, Record};
 use daybook_types::PartitionId;
 
 use super::{ColumnBuilder, Enveloped, KeyFrom, LATE, Output, PendingChange, Source, TableDecoder};
@@ -48,6 +48,12 @@ impl TableDecoder {
             let offset = record.offset;
             output.changes.push(PendingChange { key, row: None, offset, kept: Vec::new(), clears: true });
             return Ok(());
+        }
+        if self.versions.is_some()
+            && debezium.is_copy(&text, &self.value_slots)
+            && record.last_header(REPAIR_HEADER).is_none()
+        {
+            output.copies.push(record.offset);
         }
         let before = debezium.before(&self.value_slots);
         // An erasure also searches the old rows of change events, with a decoder that returns only those.

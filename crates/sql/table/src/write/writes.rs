@@ -25,7 +25,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use daybook_catalog::Topic;
-use daybook_record::{BatchBuilder, Compression, Record, partition_of_key};
+use daybook_record::{
+    BatchBuilder, Compression, Record, RecordHeader, TRANSACTION_HEADER, USER_HEADER, header_of, is_author_header,
+    partition_of_key,
+};
 use daybook_text::{SqlError, sqlstate};
 use daybook_types::{Offset, PartitionId, PartitionIndex, TimestampMs, TopicId};
 use parking_lot::Mutex;
@@ -71,12 +74,16 @@ pub struct Writes {
     /// The earliest event time that was inserted into each table with a watermark. If a watermark has several entries,
     /// the last one counts.
     pub(crate) event_times: Vec<EarliestTime>,
+    /// The value of [`TRANSACTION_HEADER`], once a record has needed it.
+    transaction: Option<Bytes>,
 }
 
 #[derive(Debug)]
 pub(crate) struct TopicWrites {
     pub topic: Arc<Topic>,
     pub start: Start,
+    /// The headers that new records get, if the topic has the history of a table.
+    author: Vec<RecordHeader>,
     pub batches: Vec<(PartitionIndex, Range<usize>)>,
     /// The last record of each key: the number of its batch, and its number in that batch.
     pub keys: KeyMap<(u32, u32)>,
@@ -146,6 +153,7 @@ impl Writes {
             locks: Vec::new(),
             locked: Vec::new(),
             event_times: Vec::new(),
+            transaction: None,
         }
     }
 
@@ -172,6 +180,17 @@ impl Writes {
             writes.is_contested = true;
             writes.is_validated = true;
         }
+    }
+
+    /// Makes the later records of `table` name their `user` and this transaction.
+    pub fn sign(&mut self, table: &WritableTable, user: &str) -> Result<(), SqlError> {
+        let random = || {
+            let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+            Bytes::from(format!("{:016x}", high ^ low))
+        };
+        let transaction = header_of(TRANSACTION_HEADER, Some(self.transaction.get_or_insert_with(random).clone()));
+        self.open(table)?.author = vec![header_of(USER_HEADER, Some(user.to_owned().into())), transaction];
+        Ok(())
     }
 
     /// Appends the given `rows` of `records`. `destinations` is empty, or comes from [`Self::destinations`] for these rows.
@@ -412,6 +431,7 @@ impl TopicWrites {
         Self {
             topic,
             start,
+            author: Vec::new(),
             batches: Vec::new(),
             keys: KeyMap::default(),
             destinations: KeyMap::default(),
@@ -433,10 +453,14 @@ impl TopicWrites {
     ) -> Result<usize, RowError> {
         let bytes_max = self.topic.settings.max_message_bytes.min(ROW_BYTES_MAX);
         let mut batch = BatchBuilder::new(Compression::None).capacity(BATCH_BYTES.min(rows.len() * 256));
+        let mut headers = Vec::new();
         for (row, time) in rows {
             let key = records.key(*row);
             let value = records.value(*row);
-            let headers = records.headers(*row);
+            // An `UPDATE` keeps the headers of the old record, but not its author.
+            let own = records.headers(*row).iter().filter(|header| !is_author_header(header));
+            headers.clear();
+            headers.extend(own.chain(&self.author).cloned());
             let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
             let header_bytes = headers.iter().map(|(name, value)| name.len() + length(value.as_deref()) + HEADER_BYTES);
             let bytes = length(key) + length(value) + header_bytes.sum::<usize>() + OVERHEAD_BYTES;
@@ -451,7 +475,7 @@ impl TopicWrites {
             if !batch.is_empty() && batch.bytes() + bytes > bytes_max.min(BATCH_BYTES) {
                 break;
             }
-            batch.push(*time, key, value, headers);
+            batch.push(*time, key, value, &headers);
         }
 
         let count = batch.len();

@@ -31,6 +31,9 @@ use crate::{PUBLIC, Scope, SpannedToken, SqlError, Token, is_keyword, quote_iden
 pub const BOUND_ALIAS: &str = "daybook_bound";
 /// The columns that `row_versions` adds to those of its table.
 pub const VERSION_COLUMNS: [&str; 4] = ["version_start", "version_end", "version_start_lsn", "version_end_lsn"];
+/// The further columns of `row_versions` for a table with the option `history`.
+pub const CAUSE_COLUMNS: [&str; 4] =
+    ["version_transaction", "version_user", "version_end_transaction", "version_end_user"];
 
 /// The row that the condition of a policy tests.
 #[derive(Clone, Copy, Debug)]
@@ -116,7 +119,15 @@ impl Speller<'_> {
                 // The whole call is replaced, including the name of the function and both parentheses.
                 replaced = replaced.start - 2..replaced.end + 1;
                 source = format!("{function}({source})");
-                list.extend(VERSION_COLUMNS.into_iter().filter(|_| function == "row_versions").map(str::to_owned));
+                if function == "row_versions" {
+                    // A table has the causes only while it has the option `history`, so `*` does not include them.
+                    let is_named = |name: &&str| {
+                        self.tokens.iter().any(|word| matches!(&word.token, crate::Token::Word(own) if own.value.eq_ignore_ascii_case(name)))
+                    };
+                    let causes = CAUSE_COLUMNS.into_iter().filter(is_named);
+                    let causes = Vec::from_iter(causes.filter(|name| !list.iter().any(|own| own.contains(name))));
+                    list.extend(VERSION_COLUMNS.into_iter().chain(causes).map(str::to_owned));
+                }
             }
             let alias = if self.has_alias_at(replaced.end) { String::new() } else { format!(" AS {name}") };
             let bytes = self.tokens[replaced.start].start..self.tokens[replaced.end - 1].end;

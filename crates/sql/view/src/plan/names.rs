@@ -388,7 +388,7 @@ impl Names for DefinedNames {
             )
             .with_hint("use a query or a plain view; SUBSCRIBE to the table returns its changes"));
         }
-        Ok(Arc::new(EmptyTable::new(crate::read::row_versions::RowVersions::schema_of(&table.schema()))))
+        Ok(Arc::new(EmptyTable::new(daybook_table::versions_schema(&table.schema(), true))))
     }
 
     fn finality(&self, table: &dyn TableProvider) -> Option<Finality> {

@@ -27,6 +27,8 @@ pub(crate) struct Planner {
     pub keeps_events: bool,
     /// The value of [`Binding::filters_first`] for the views that it binds.
     pub filters_first: bool,
+    /// The same for [`Binding::checks_first_copies`].
+    pub checks_first_copies: bool,
     /// The shapes of the running views, by the names of their *states*. A state is the stored data of one version of a
     /// view. These views are not planned again.
     running: Arc<BTreeMap<String, Arc<Shape>>>,
@@ -40,6 +42,7 @@ impl Planner {
             definitions,
             keeps_events: false,
             filters_first: true,
+            checks_first_copies: true,
             running: Arc::new(running),
             planned: Arc::default(),
         }
@@ -83,6 +86,7 @@ impl Planner {
             reads_stored_tables: true,
             keeps_events: self.keeps_events,
             filters_first: self.filters_first,
+            checks_first_copies: self.checks_first_copies,
             ..Binding::default()
         };
         // From its binding, a view sees the tables that a source copies without the values of their enums. So the query

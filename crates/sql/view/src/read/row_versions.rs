@@ -16,9 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMicrosecondArray};
-use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::error::ArrowError;
-use daybook_text::VERSION_COLUMNS;
 use daybook_types::{Lsn, TimestampMs};
 use hashbrown::HashMap;
 
@@ -61,7 +60,7 @@ struct Period {
 
 impl TableHandle {
     /// The versions that have begun up to `at`. `keys` limits them as in [`Self::lookup`], and `schema` comes from
-    /// [`RowVersions::schema_of`].
+    /// [`daybook_table::versions_schema`].
     pub fn versions(
         &self,
         at: Lsn,
@@ -159,14 +158,6 @@ fn retained_up_to(table: &StoredRelation, at: Lsn) -> Result<(Arc<RowCodec>, Vec
 }
 
 impl RowVersions {
-    /// The columns of a table, and then [`VERSION_COLUMNS`].
-    pub fn schema_of(table: &Schema) -> SchemaRef {
-        let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
-        let types = [time.clone(), time, DataType::Int64, DataType::Int64];
-        let added = VERSION_COLUMNS.into_iter().zip(types).map(|(name, kind)| Arc::new(Field::new(name, kind, true)));
-        Arc::new(Schema::new(Vec::from_iter(table.fields().iter().cloned().chain(added))))
-    }
-
     fn add(&mut self, change: &Change, storage_keys: Option<&BTreeSet<Vec<u8>>>) -> Result<(), ArrowError> {
         let rows = self.codec.encode(&change.batch.rows)?;
         let moment = Moment { lsn: change.lsn, time: change.time };

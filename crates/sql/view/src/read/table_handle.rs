@@ -15,6 +15,7 @@ use daybook_types::Lsn;
 use crate::read::handle::ViewHandle;
 use crate::read::snapshot::Snapshot;
 use crate::relation::StoredRelation;
+use crate::resources::version_indexes::TableHistory;
 use crate::types::error::SnapshotError;
 use crate::types::status::ViewState;
 
@@ -30,6 +31,8 @@ pub struct TableHandle {
     /// False if the caller has a version of the definition that makes other rows, or gives their columns other names. It
     /// can then use only the records.
     pub has_same_rows: bool,
+    /// Set if the table keeps all versions of its rows.
+    pub history: Option<TableHistory>,
     pub(crate) topic: Arc<str>,
 }
 

@@ -74,8 +74,11 @@ impl Checker<'_> {
         appends: bool,
     ) -> Result<Checked, SqlError> {
         // All members must compute the same rows.
-        let is_upgraded = self.views.shard().rules() >= RulesVersion::SAFE_DEFAULTS;
-        let planner = self.views.planner(Arc::clone(&definitions)).keeping_events(appends).filtering_first(is_upgraded);
+        let rules = self.views.shard().rules();
+        let planner = self.views.planner(Arc::clone(&definitions)).keeping_events(appends);
+        let is_upgraded = rules >= RulesVersion::SAFE_DEFAULTS;
+        let mut planner = planner.filtering_first(is_upgraded);
+        planner.checks_first_copies = rules >= RulesVersion::TABLE_HISTORY;
         let (compiled, binding) = planner.bind(&create.select, create.time_zone())?;
         // The present ends of the event topics, so that every member omits the same already deleted events.
         let hiding_cuts = compiled.present_hiding_cuts(self.views.shard())?;

@@ -319,9 +319,15 @@ impl Draft {
     /// Whether the state that runs with the binding `old` is also valid for the binding `new`.
     fn has_same_plan(&self, view: &CatalogItem, old: &Binding, new: &Binding) -> Result<bool, SqlError> {
         let Some((old_plan, old_shape)) = self.running_plan(old) else { return Ok(false) };
-        let Binding { reads_stored_tables, counts_exactly, filters_first, .. } = *old;
+        let Binding { reads_stored_tables, counts_exactly, filters_first, checks_first_copies, .. } = *old;
         let planner = self.planner().keeping_events(old.keeps_events).filtering_first(filters_first);
-        let new_plan = planner.plan(&Binding { reads_stored_tables, counts_exactly, filters_first, ..new.clone() })?;
+        let new_plan = planner.plan(&Binding {
+            reads_stored_tables,
+            counts_exactly,
+            filters_first,
+            checks_first_copies,
+            ..new.clone()
+        })?;
 
         // A plan does not show everything about a table or a function.
         let redefined = new.inputs.keys().filter(|name| self.redefined.contains(*name));

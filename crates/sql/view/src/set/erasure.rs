@@ -164,6 +164,11 @@ fn erasure_round(views: &Views, remembered: &mut Remembered) -> Proposals {
         return proposals;
     }
 
+    if let Err(error) = views.sweep_histories() {
+        tracing::error!(%error, "cannot delete erased versions; check the directory row-versions, or delete it");
+        return proposals;
+    }
+
     let reasons = rebuild_outdated(views, &survey, &mut proposals.definitions);
     let mut locations = state_locations(views, &survey, reasons, &mut remembered.done);
     locations.extend(clean_outputs(views, &survey));

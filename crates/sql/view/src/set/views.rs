@@ -24,6 +24,7 @@ mod switches;
 mod temporary;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -80,6 +81,7 @@ struct Inner {
     definitions: CatalogReader,
     /// Finds the cached columnar copies (*chunks*) of topics.
     log_chunks: LogChunks,
+    version_indexes: crate::resources::version_indexes::VersionIndexes,
     switches: Arc<Switches>,
     owner_check: Arc<OwnerCheckSlot>,
     erasure_work: ErasureWork,
@@ -226,7 +228,9 @@ impl Views {
         let running = set.views.get(&name).filter(|running| running.shared.links().id == Some(table.id))?;
         let has_same_rows = has_same_columns(running.planned.as_ref()?.table()?, definition);
         let rows = ViewHandle::new(Arc::clone(&running.shared));
-        Some(TableHandle { rows, has_same_rows, topic: definition.topic.as_str().into() })
+        drop(set);
+        let history = has_same_rows.then(|| self.inner.version_indexes.of(table)).flatten();
+        Some(TableHandle { rows, has_same_rows, history, topic: definition.topic.as_str().into() })
     }
 
     /// Waits until all tables and views run with the current definitions.

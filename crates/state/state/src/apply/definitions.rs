@@ -26,8 +26,8 @@ use daybook_types::{Lsn, RulesVersion, TimestampMs, TopicId, TransactionalId};
 use crate::apply::Metadata;
 use crate::apply::state::ShardState;
 use crate::definition::{
-    Definition, Definitions, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SKIPPED_RECORDS_KEY, SequencesOfDefinition,
-    ServerPause,
+    Definition, Definitions, HISTORY_KEY, KEPT_TOPIC_KEY, OWN_TOPIC_KEY, PUBLIC_SCHEMA, SKIPPED_RECORDS_KEY,
+    SequencesOfDefinition, ServerPause,
 };
 
 /// The result of changes that were checked.
@@ -147,13 +147,17 @@ impl ShardState {
             return;
         }
 
-        let values = |key: &'static str| {
-            definitions.of_kind(DefinitionKind::Table).filter_map(move |table| table.properties.get(key))
-        };
-        let topics = TableTopics {
-            owned: values(OWN_TOPIC_KEY).filter_map(|id| id.parse().ok().map(TopicId)).collect(),
-            kept: values(KEPT_TOPIC_KEY).cloned().collect(),
-        };
+        let mut topics = TableTopics::default();
+        for table in definitions.of_kind(DefinitionKind::Table) {
+            let owned = table.properties.get(OWN_TOPIC_KEY).and_then(|id| id.parse().ok().map(TopicId));
+            let kept = table.properties.get(KEPT_TOPIC_KEY);
+            topics.owned.extend(owned);
+            topics.kept.extend(kept.cloned());
+            if table.properties.contains_key(HISTORY_KEY) && self.rules() >= RulesVersion::TABLE_HISTORY {
+                topics.owned_with_history.extend(owned);
+                topics.kept_with_history.extend(kept.cloned());
+            }
+        }
         // Each change of the catalog makes its readers copy it.
         if *self.derived.catalog().table_topics() != topics {
             Arc::make_mut(&mut self.derived.catalog_mut()).set_table_topics(topics);

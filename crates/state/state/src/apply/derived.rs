@@ -34,6 +34,7 @@ use crate::apply::change_counters::{ChangeCounters, Metadata};
 use crate::apply::clock_jumps::ClockJumps;
 use crate::apply::data_shards::{StageProgress, Staged};
 use crate::apply::digest::Digest;
+use crate::apply::kept_steps::StepLists;
 use crate::apply::kinds::schema_histories::SchemaHistories;
 use crate::apply::leases::Leases;
 use crate::apply::schema_marks::SchemaMarks;
@@ -88,6 +89,7 @@ pub struct DerivedState {
     /// The same for older entries, with less detail, for `AS OF`.
     pub(crate) history: RwLock<History>,
     pub(crate) append_lsns: AppendLsns,
+    pub(crate) kept_steps: StepLists,
     pub(crate) removals: RwLock<Removals>,
     pub(crate) streams: Arc<StreamIndex>,
     pub(crate) digest: watch::Sender<Option<Digest>>,
@@ -139,6 +141,7 @@ impl DerivedState {
             steps: RwLock::new(Steps::new(Lsn(0), std::iter::empty())),
             history: RwLock::default(),
             append_lsns: AppendLsns::default(),
+            kept_steps: StepLists::default(),
             removals: RwLock::default(),
             streams,
             digest: watch::Sender::default(),
@@ -367,6 +370,7 @@ impl DerivedState {
     }
 
     pub(crate) fn catalog_mut(&self) -> RwLockWriteGuard<'_, Arc<Catalog>> {
+        self.kept_steps.request_review();
         let catalog = self.catalog.write();
         self.note_change(Metadata::Catalog);
         catalog

@@ -274,6 +274,7 @@ impl ShardState {
         self.changed.step.sort_unstable();
         self.changed.step.dedup();
         self.mark_appends(lsn);
+        self.keep_steps(lsn);
 
         let mut steps = self.derived.steps.write();
         if let Some(counters) = self.derived.counters.get() {

@@ -25,6 +25,9 @@ pub const OWN_TOPIC_KEY: &str = "own_topic_id";
 /// The property of a table with the name of the topic that it reads, if its owner was allowed to alter that topic. It
 /// stays if the owner loses that right, so that a `REVOKE` deletes no rows.
 pub const KEPT_TOPIC_KEY: &str = "kept_topic";
+/// The property of a table that keeps all versions of its rows. It protects the topic that one of the two properties
+/// above names.
+pub const HISTORY_KEY: &str = "history";
 /// The property of a table with the offsets before which it skips invalid records. It is empty for a new table. A table
 /// from before [`daybook_types::RulesVersion::COMPLETE_READS`] lacks it, and skips all of them until it gets one.
 pub const SKIPPED_RECORDS_KEY: &str = "skipped_records";
@@ -67,7 +70,8 @@ pub struct Definition {
     pub owner: Option<String>,
     /// No set is empty.
     pub grants: BTreeMap<Grantee, BTreeSet<Privilege>>,
-    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`], [`OWN_TOPIC_KEY`] and [`KEPT_TOPIC_KEY`].
+    /// Only the SQL engine interprets them, except [`SQL_ONLY_TOPIC_KEY`], [`OWN_TOPIC_KEY`], [`KEPT_TOPIC_KEY`] and
+    /// [`HISTORY_KEY`].
     pub properties: BTreeMap<String, String>,
 }
 

@@ -187,6 +187,7 @@ impl Assembly {
             omitted: None,
             time_ms,
             link: None,
+            cause: None,
             is_for_all: false,
             is_beginning: false,
             is_keyed: false,

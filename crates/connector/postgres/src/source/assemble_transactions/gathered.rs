@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use daybook_database::{OutboxEvent, Record};
+use daybook_record::RecordHeader;
 
 use super::generated_values::UnfinishedRecord;
 
@@ -19,10 +20,15 @@ pub(super) struct Gathered {
     pub unfinished: Vec<UnfinishedRecord>,
     pub events: Vec<OutboxEvent>,
     pub bytes: usize,
+    /// The header for further records, if the application has named the user of the open transaction.
+    pub user: Option<RecordHeader>,
 }
 
 impl Gathered {
-    pub fn push(&mut self, record: Record) {
+    pub fn push(&mut self, mut record: Record) {
+        if record.value.is_some() {
+            record.cause.clone_from(&self.user);
+        }
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         self.bytes += length(&record.key) + length(&record.value);
         self.records.push(record);

@@ -234,7 +234,8 @@ impl Assembly {
             if let Some(row) = record.after.as_ref().or(record.before.as_ref()) {
                 self.measure(&record.table, &values(row));
             }
-            gathered.records[record.index] = self.record_of(record, gathered.records[record.index].destination);
+            let earlier = &mut gathered.records[record.index];
+            *earlier = Record { cause: earlier.cause.take(), ..self.record_of(record, earlier.destination) };
         }
         let lost = BTreeSet::from_iter(lost.iter().map(|record| record.index));
         let mut indexes = 0..;

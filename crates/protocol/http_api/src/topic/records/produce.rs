@@ -11,6 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use axum::extract::{FromRequest, Request};
+use axum::http::header;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -18,8 +20,9 @@ use daybook_auth::Operation;
 use daybook_catalog::Topic;
 use daybook_kafka_api::messages::ProduceRequest;
 use daybook_kafka_api::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use daybook_listen::route::{Client, Json, Path, Problem, State};
-use daybook_record::{BatchBuilder, Compression, partition_of_key};
+use daybook_listen::route::{Client, Json, Path, Problem, State, read_body};
+use daybook_listen::run_sized;
+use daybook_record::{BatchBuilder, Compression, json_values, partition_of_key};
 use daybook_types::{SchemaId, TimestampMs};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,6 +33,9 @@ use crate::topic::kafka::{check, text};
 use crate::topic::{Answer, TopicApi, select_partitions};
 
 const RECORDS_MAX: usize = 10_000;
+/// With one of these content types, each line of the body is the value of a record.
+const JSON_LINES: [&str; 4] =
+    ["application/x-ndjson", "application/ndjson", "application/jsonl", "application/x-jsonlines"];
 /// The defaults of a schema can make data much larger than the request.
 const ENCODED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -43,7 +49,7 @@ pub struct NewRecords {
     records: Vec<NewRecord>,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewRecord {
     key: Option<Box<NewData>>,
@@ -64,7 +70,7 @@ struct NewHeader {
 }
 
 /// Either `text` or `base64`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewData {
     text: Option<String>,
@@ -100,9 +106,10 @@ pub async fn produce(
     State(api): State<TopicApi>,
     client: Client,
     Path(name): Path<String>,
-    Json(NewRecords { records }): Json<NewRecords>,
+    request: Request,
 ) -> Answer<WrittenRecords> {
     let topic = api.topic(&client, Operation::Write, &name).await?;
+    let records = records_in(request).await?;
     if !(1..=RECORDS_MAX).contains(&records.len()) {
         return Err(Problem::unprocessable(format!(
             "the request has {} records; send 1 to {RECORDS_MAX}",
@@ -135,6 +142,22 @@ pub async fn produce(
         })
     });
     Ok(Json(WrittenRecords { records: written.collect(), token: shard.token(shard.applied()).to_string() }))
+}
+
+async fn records_in(request: Request) -> Result<Vec<NewRecord>, Problem> {
+    let content_type =
+        request.headers().get(header::CONTENT_TYPE).and_then(|name| name.to_str().ok()?.split(';').next());
+    if !content_type.is_some_and(|given| JSON_LINES.iter().any(|name| name.eq_ignore_ascii_case(given.trim()))) {
+        return Ok(Json::<NewRecords>::from_request(request, &()).await?.0.records);
+    }
+
+    let (body, _memory) = read_body(request).await?;
+    let values = run_sized(body.len(), || json_values(&body, RECORDS_MAX)).map_err(Problem::unprocessable)?;
+    let record = |value: Bytes| {
+        let data = NewData { text: Some(String::from_utf8_lossy(&value).into_owned()), ..NewData::default() };
+        NewRecord { value: Some(Box::new(data)), ..NewRecord::default() }
+    };
+    Ok(values.into_iter().map(record).collect())
 }
 
 impl Encoder {

@@ -1,13 +1,13 @@
 //! Which tables the option `exclude_tables` omits.
 
-use crate::source::{DATABASE_OPTIONS, DatabaseSource, SourceKind, SqlError, TableName};
+use crate::source::{DATABASE_OPTIONS, DatabaseSource, SourceInput, SourceKind, SqlError, TableName};
 
 fn source(tables: &str, excluded: &str) -> Result<DatabaseSource, SqlError> {
     let kind = SourceKind {
         names: &["postgres"],
         address: ("connection", ""),
         options: &[DATABASE_OPTIONS],
-        is_mirror: false,
+        input: SourceInput::Tables,
         upstream_objects: None,
     };
     let options = [("connection", "host=db"), ("tables", tables), ("exclude_tables", excluded)];

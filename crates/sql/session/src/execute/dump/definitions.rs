@@ -207,7 +207,10 @@ impl Dump<'_> {
             self.statement(&format!("ALTER TABLE {name} SET (retain = {})", literal(retain)));
         }
 
-        // The statement of any other table has this option.
+        // The statement of any other table has these options.
+        for (option, value) in item.history_options().filter(|_| item.captured().is_some()) {
+            self.statement(&format!("ALTER TABLE {name} SET ({option} = {})", literal(value)));
+        }
         if let Some(value) = daybook_sql_catalog::on_error_of(item).filter(|_| item.captured().is_some()) {
             self.statement(&format!("ALTER TABLE {name} SET (on_error = {})", literal(value)));
         }

@@ -74,7 +74,7 @@ pub(crate) fn declared_source(
 /// Waits until a source has copied its tables, so that the views are built from complete input.
 pub(crate) async fn wait_for_copy(session: &mut SessionState, name: &str) -> Result<(), SqlError> {
     let (source, _) = defined_source(&session.shared, name)?;
-    if source.kind.is_mirror || source.paused {
+    if !source.kind.has_tables() || source.paused {
         return Ok(());
     }
 

@@ -105,7 +105,7 @@ fn named_inputs(session: &SessionState, input: &SinkInput) -> Result<Vec<String>
     match input {
         SinkInput::Source(name) => {
             session.privileges.authorize(Operation::Describe, Resource::CLUSTER)?;
-            if defined_source(&session.shared, name)?.0.kind.is_mirror {
+            if !defined_source(&session.shared, name)?.0.kind.has_tables() {
                 return Err(SqlError::unsupported(format!("source \"{name}\" copies topics, and has no tables"))
                     .with_hint("create a sink FROM TOPIC for each of them"));
             }

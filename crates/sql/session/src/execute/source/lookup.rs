@@ -32,9 +32,10 @@ pub(crate) fn defined_source(shared: &EngineContext, name: &str) -> Result<(Sour
 
 pub(super) fn refuse_mirror(shared: &EngineContext, name: &str, statement: &str) -> Result<(), SqlError> {
     let (SourceDefinition { kind, .. }, _) = defined_source(shared, name)?;
-    if kind.is_mirror {
-        return Err(SqlError::unsupported(format!("{statement} does not support a source FROM {kind}"))
-            .with_hint("daybook.sources shows its lag, and ALTER SOURCE … PROMOTE waits for its end"));
+    if !kind.has_tables() {
+        return Err(SqlError::unsupported(format!("{statement} does not support a source FROM {kind}")).with_hint(
+            "daybook.sources shows its state and lag, and ALTER SOURCE … PROMOTE waits for the end of a mirror",
+        ));
     }
     Ok(())
 }

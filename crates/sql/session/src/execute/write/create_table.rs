@@ -159,7 +159,7 @@ pub(super) fn compared_type(field: &Field, definitions: &SqlCatalog) -> Option<S
 /// `CREATE TABLE … AS` writes its rows.
 async fn define_with_topic(session: &mut SessionState, statement: &CreateTable) -> Result<Run, SqlError> {
     let (statement, row_options) = statement.split_row_options()?;
-    let row_options = row_option_changes(&statement.definition, row_options)?;
+    let row_options = row_option_changes(session, &statement.definition, row_options)?;
     let temporary =
         is_temporary(&statement.definition.name).then(|| temporary_topic(&statement.definition)).transpose()?;
     let statement = with_schemas(&session.privileges, &statement)?;
@@ -267,8 +267,9 @@ pub(crate) fn first_configs(table: &TableDefinition, options: &OwnTopic) -> Resu
 
     let checked = configs.iter().try_for_each(|(name, value)| topic_config::check(name, value));
     checked.and_then(|()| topic_config::check_together(&configs)).map_err(|error| {
-        SqlError::invalid_parameter(error.to_string())
-            .with_hint("the options are retain, members, on_error, topic, partitions, and the configs of a topic")
+        SqlError::invalid_parameter(error.to_string()).with_hint(
+            "the options are retain, history, members, on_error, topic, partitions, and the configs of a topic",
+        )
     })?;
     Ok(configs)
 }

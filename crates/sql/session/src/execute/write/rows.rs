@@ -567,7 +567,17 @@ async fn push_records(
     if is_temporary(&table.definition.name) && !rows.is_empty() {
         trace_temporary_rows(&session.privileges, &session.transaction, &session.at, run)?;
     }
+    let has_history = || {
+        let of_topic =
+            session.shared.shard.catalog().topic(&table.definition.topic).map(|topic| topic.settings.keeps_history);
+        of_topic == Some(true)
+            || session.definitions().get(&table.definition.name).is_some_and(|own| own.keeps_history())
+    };
+    let is_signed = table.definition.replaces_by_key() && has_history();
     change_writes(&session.privileges, &session.at, &table.definition, |writes| {
+        if is_signed {
+            writes.sign(table, session.privileges.identity.name())?;
+        }
         writes.push(table, records, &rows, destinations, time)
     })?
 }

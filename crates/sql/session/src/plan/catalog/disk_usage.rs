@@ -83,6 +83,7 @@ impl Measurement<'_> {
                 "partitions" => self.add_partitions(&path),
                 "views" => self.add_relations(&path),
                 "column-cache" => self.add("column_cache", None, &path),
+                "row-versions" => self.add("row_versions", None, &path),
                 "tier" => self.add("bucket_cache", Some(shard.to_owned()), &path),
                 "reserve" => self.add("reserve", Some(shard.to_owned()), &path),
                 _ => self.add("other", path.is_dir().then(|| format!("{shard}/{name}")), &path),

@@ -19,8 +19,8 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use datafusion::common::ScalarValue;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Expr, LogicalPlan, TableScan};
-use daybook_table::Relation;
 use daybook_table::write::WritableTable;
+use daybook_table::{Relation, VersionRequest};
 use daybook_view::{KeyRange, LOOKUP_ROWS_MAX, RangeRows, SnapshotError, TableHandle, ViewHandle};
 use futures::FutureExt;
 
@@ -33,6 +33,7 @@ use super::{Node, Operator, Outcome, Reading, Refusal, Run};
 use crate::scan::computed::{Computed, parameter_index};
 use crate::scan::index_scan::{RangeScan, range_rows_max, read_narrowest, stored_rows};
 use crate::scan::relations::{TopicScan, ViewScan};
+use crate::scan::table_history::note_history;
 use crate::scan::table_lookup::{TableLookup, names_keys};
 use crate::scan::table_scan::report_omitted;
 
@@ -238,7 +239,12 @@ impl Read {
         self.input.check(run)?;
         let view = &self.input.view;
         if let Some(key) = key {
-            let found = view.lookup(run.reading.lsn, &key).map_err(|error| self.input.refusal(error))?;
+            let found = match view.lookup(run.reading.lsn, &key) {
+                Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
+                    return self.past_rows(&key, run).ok_or_else(|| self.input.refusal(error));
+                }
+                found => found.map_err(|error| self.input.refusal(error))?,
+            };
             let mut found = found.ok_or(Refusal::Unreadable)?;
             // A view can have a group for NULL, but nothing equals NULL.
             if key.iter().any(ScalarValue::is_null) {
@@ -260,6 +266,20 @@ impl Read {
             self.joined(parts.iter().map(|rows| batch(&self.schema, rows.columns().to_vec(), rows.num_rows())))?;
         self.note_prefix(last.map(|last| rows.slice(last, 1)), run)?;
         Ok(rows)
+    }
+
+    /// The row of `key` in the history of a table. If this fails, the physical plan waits, or reports the reason.
+    fn past_rows(&self, key: &[ScalarValue], run: &Run<'_>) -> Option<RecordBatch> {
+        let Reading { at, lsn, .. } = run.reading;
+        let history = self.input.table.as_ref()?.stored.history.as_ref()?;
+        let versions = history.reached(lsn).filter(|versions| versions.start() <= lsn && versions.finds_keys())?;
+
+        let keys = key.iter().map(|value| value.to_array().ok()).collect::<Option<Vec<_>>>()?;
+        let request =
+            VersionRequest { reader: &history.reader, at: lsn, keys: Some(&keys), columns: Some(&self.columns) };
+        let found = versions.rows(&request).and_then(Iterator::collect::<Result<Vec<_>, _>>).ok()?;
+        note_history(at, &history.reader, true);
+        self.joined(found.iter().map(|rows| with_columns(rows, &self.columns, &self.schema))).ok()
     }
 
     fn nearest_rows(&self, run: &mut Run<'_>) -> Outcome<Option<RecordBatch>> {

@@ -18,8 +18,9 @@ use daybook_command::{DefinitionChange, DefinitionRefusal};
 use daybook_handle::{Definition, DefinitionKind, SQL_ONLY_TOPIC_KEY};
 use daybook_query::SqlError;
 use daybook_sql_catalog::{
-    Binding, CatalogItem, Commented, IndexDefinition, IndexPart, MEMBERS_OPTION, ON_ERROR_OPTION, check_label,
-    conversion_change, index_change, indexes_of, label_change, label_of_index, on_error_change, skips_on_error,
+    BEFORE_CAPTURE_OPTION, Binding, CatalogItem, Commented, HISTORY_OPTION, IndexDefinition, IndexPart, MEMBERS_OPTION,
+    ON_ERROR_OPTION, before_capture_change, check_label, conversion_change, history_change, index_change, indexes_of,
+    label_change, label_of_index, on_error_change, skips_on_error,
 };
 use daybook_table::{TableDefinition, refuse_renamed_fields};
 use daybook_text::{is_temporary, sqlstate};
@@ -39,6 +40,8 @@ pub fn table_option_change(
 ) -> Result<DefinitionChange, SqlError> {
     match option {
         "retain" => crate::types::retain_option::Retain::change_of_table(table, value),
+        HISTORY_OPTION => history_change(table, value),
+        BEFORE_CAPTURE_OPTION => before_capture_change(table, value),
         MEMBERS_OPTION if is_temporary(&table.name) || !table.is_keyed() => {
             let message = format!("table \"{}\" has no stored rows, so it cannot have the option members", table.name);
             Err(SqlError::unsupported(message)
@@ -51,7 +54,7 @@ pub fn table_option_change(
         ON_ERROR_OPTION => Ok(on_error_change(&table.name, skips_on_error(value.as_deref())?)),
         other => Err(SqlError::invalid_parameter(format!("tables have no option \"{other}\" that can be altered"))
             .with_hint(
-                "they are retain, members, on_error and append_only; set the configs of a topic with `daybook topic alter`",
+                "they are retain, history, before_capture, members, on_error and append_only; set the configs of a topic with `daybook topic alter`",
             )),
     }
 }
@@ -167,7 +170,9 @@ impl Draft {
             for (option, value) in options {
                 self.annotate(table_option_change(found.table()?, option, value.clone())?)?;
             }
-            return Ok(());
+            // The views that join its versions get other rows.
+            let has_other_versions = self.get(name)?.table()?.first_copy != found.table()?.first_copy;
+            return if has_other_versions { self.skip_records(name, true) } else { Ok(()) };
         }
 
         let old = self.prepare_kind(name, DefinitionKind::MaterializedView)?;

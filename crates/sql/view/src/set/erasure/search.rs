@@ -213,7 +213,7 @@ fn open_versions(
     for _ in 0..OPENINGS_MAX {
         let at = views.shard().applied();
         let reached = Handle::current().block_on(handle.reach(at));
-        match reached.and_then(|()| handle.versions(at, None, RowVersions::schema_of(&table.schema()))) {
+        match reached.and_then(|()| handle.versions(at, None, daybook_table::versions_schema(&table.schema(), false))) {
             Err(SnapshotError::NotYet { .. } | SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. }) => {}
             // The reason quotes the row.
             Err(SnapshotError::Unfit { .. }) => {

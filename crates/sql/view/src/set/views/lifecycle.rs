@@ -28,12 +28,16 @@ use crate::relation::Stop;
 use crate::relation::links::REPLACED_KEPT;
 use crate::resources::log_chunks::LogChunks;
 use crate::resources::memory_budget::MemoryBudget;
+use crate::resources::version_indexes::VersionIndexes;
 use crate::resources::wake_ups::{TopicWatch, WakeUps};
 use crate::set::erasure::follow_erasures;
 use crate::set::views::Views;
 use crate::switch::Switches;
 use crate::types::error::ViewsError;
 use crate::types::options::ViewOptions;
+
+/// The directory beside that of the views, which has the indexes of versions.
+const VERSIONS_DIR: &str = "row-versions";
 
 impl Views {
     /// Starts all defined views and watches for definition changes. State is stored in `dir`. On return, every defined
@@ -50,6 +54,7 @@ impl Views {
             node: shard.node(),
             started: shard.applied(),
             log_chunks: LogChunks::new(options.column_cache.clone(), definitions.clone(), shard.clone()),
+            version_indexes: VersionIndexes::new(dir.with_file_name(VERSIONS_DIR), &options, shard.clone()),
             switches: Arc::new(Switches::new(&dir, shard.clone(), options.clone())),
             definitions,
             owner_check: Arc::default(),
@@ -79,11 +84,12 @@ impl Views {
         let weak = Arc::downgrade(&inner);
         let views = move || weak.upgrade().map(|inner| Self { inner, draft: None });
         let watermarks = Box::pin(crate::set::watermarks::advance_under_leases(views.clone(), inner.options.clone()));
+        let histories = Box::pin(super::versions::maintain_histories(views.clone()));
         let erasures = Box::pin(follow_erasures(views, inner.shard.clone()));
         let chunks = Box::pin(inner.log_chunks.clone().maintain(inner.options.clone()));
         let moves = Box::pin(moves::follow_placement(Arc::downgrade(&inner)));
-        // All five loops run in one task, so aborting `follower` stops them together.
-        let periodic = select(watermarks, select(chunks, moves));
+        // All these loops run in one task, so aborting `follower` stops them together.
+        let periodic = select(watermarks, select(select(chunks, histories), moves));
         let follower = tokio::spawn(async { drop(select(definitions, select(periodic, erasures)).await) });
         *inner.follower.lock() = Some(follower);
         Ok(Self { inner, draft: None })

@@ -51,6 +51,7 @@ impl Kind for PartitionsKind {
 
     fn restore(&self, state: &mut ShardState, kv: &Arc<Store>) -> Result<(), RestoreError> {
         state.derived.append_lsns.store.get_or_init(|| Arc::clone(kv));
+        state.derived.kept_steps.restore(kv)?;
 
         let mut producers: HashMap<PartitionId, BTreeMap<ProducerId, ProducerWindow>> = HashMap::new();
         scan(kv, Space::Producers, |(id, producer), value| {
@@ -118,6 +119,7 @@ impl Kind for PartitionsKind {
             Ok(ops)
         }));
         state.checkpoint_append_lsns(content);
+        state.checkpoint_kept_steps(content);
     }
 
     fn digest(&self, state: &ShardState, out: &mut KindHasher) {

@@ -14,17 +14,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
-use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
 use bytes::Bytes;
 use daybook_connector_api::sink::{TargetError, TargetOptions};
+use daybook_net::http::RequestError;
 use daybook_net::retry::{Retry, SendError, is_busy, send_while};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap};
 use reqwest::{Client, Request, Response, Url};
 use uuid::Uuid;
 
-/// The minimum of the specification.
-const SECRET_BYTES_MIN: usize = 24;
+use super::public_addresses::AllowedAddresses;
+use crate::standard;
+
 const DEFAULT_CONCURRENCY: usize = 8;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a message that fails is repeated. Otherwise a receiver that fails one request in a hundred would rarely complete
@@ -47,19 +47,26 @@ pub(super) struct Endpoint {
     failed_rows_left: Arc<AtomicUsize>,
     /// A parked upsert keeps only its latest change, so many failures then count as an outage even if a ping succeeds.
     needs_every_change: bool,
+    /// A receiver with a format of its own would take a ping for a request.
+    takes_pings: bool,
     client: Client,
-    url: Url,
-    /// Several while a secret is being replaced.
+    /// `None` if each row has its own.
+    pub url: Option<Url>,
+    /// Several while a secret is being replaced. Without any, requests are not signed.
     keys: Vec<hmac::Key>,
-    authorization: Option<String>,
+    pub authorization: Option<String>,
     timeout: Duration,
     /// The name of the sink, for pings.
     sink: String,
 }
 
 pub(super) struct Message {
-    id: String,
-    body: Bytes,
+    pub id: Uuid,
+    pub body: Bytes,
+    pub headers: HeaderMap,
+    /// These two replace those of the endpoint.
+    pub url: Option<Url>,
+    pub keys: Option<Vec<hmac::Key>>,
 }
 
 /// An answer that can depend on the message.
@@ -77,7 +84,7 @@ impl Message {
     /// escapes.
     pub fn new(id: Uuid, event_type: &str, sink: &str, fields: &str) -> Self {
         let body = format!(r#"{{"type":"{event_type}","sink":"{sink}"{fields}}}"#);
-        Self { id: format!("msg_{}", id.simple()), body: body.into() }
+        Self { id, body: body.into(), headers: HeaderMap::new(), url: None, keys: None }
     }
 }
 
@@ -93,25 +100,26 @@ impl Answer {
 }
 
 impl Endpoint {
-    pub fn new(sink: &str, options: &TargetOptions) -> Result<Self, TargetError> {
-        let url = Url::parse(options.required("url")?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url = url
-            .ok_or_else(|| TargetError::invalid("the option url must be a URL that starts with https:// or http://"))?;
+    /// `allowed` is given if each row has its own URL.
+    pub fn new(sink: &str, options: &TargetOptions, allowed: Option<&AllowedAddresses>) -> Result<Self, TargetError> {
+        let invalid_url = || TargetError::invalid("the option url must be a URL that starts with https:// or http://");
+        let (url, client) = match allowed {
+            Some(allowed) => (None, allowed.client(options)?),
+            None => (Some(http_url(options.required("url")?).ok_or_else(invalid_url)?), options.http_client()?),
+        };
 
-        let keys: Option<Vec<_>> = options.required("secret")?.split_whitespace().map(key_of).collect();
-        let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
-            TargetError::Invalid(format!(
-                "the option secret must be whsec_ and at least {SECRET_BYTES_MIN} bytes in base64; \
-                 create one with: echo whsec_$(openssl rand -base64 32)"
-            ))
-        })?;
+        let secret =
+            if is_request_format(options)? { options.get("secret") } else { Some(options.required("secret")?) };
+        let keys = secret.map(standard::keys_of).transpose();
+        let keys = keys.map_err(|problem| TargetError::Invalid(format!("the option {problem}")))?.unwrap_or_default();
 
         let concurrency = options.parsed::<NonZeroU8>("concurrency")?;
         Ok(Self {
             concurrency: concurrency.map_or(DEFAULT_CONCURRENCY, |count| count.get().into()),
             failed_rows_left: Arc::new(AtomicUsize::new(FIRST_FAILED_ROWS_MAX)),
             needs_every_change: needs_every_change(options)?,
-            client: options.http_client()?,
+            takes_pings: !is_request_format(options)?,
+            client,
             url,
             keys,
             authorization: options.get("authorization").map(str::to_owned),
@@ -123,13 +131,16 @@ impl Endpoint {
     /// A clone whose URL ends with the option `path`.
     pub fn with_path(&self, options: &TargetOptions) -> Result<Self, TargetError> {
         let mut endpoint = self.clone();
-        if let Some(path) = path_in(options)? {
-            endpoint.url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
+        if let (Some(path), Some(url)) = (path_in(options)?, &mut endpoint.url) {
+            url.set_path(&format!("{}/{path}", url.path().trim_end_matches('/')));
         }
         Ok(endpoint)
     }
 
     pub async fn ping(&self) -> Result<(), TargetError> {
+        if !self.takes_pings {
+            return Ok(());
+        }
         let message = Message::new(Uuid::new_v4(), "sink.ping", &self.sink, "");
         answer_in(self.post(&message).await).await?.check_available()
     }
@@ -158,11 +169,26 @@ impl Endpoint {
             Answer::Failed(reason) | Answer::Unanswered(reason) => {
                 let count = || self.failed_rows_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1));
                 if !is_parked && count().is_err() {
-                    if self.needs_every_change { answer.check_available()? } else { self.ping().await? }
+                    if self.needs_every_change || !self.takes_pings {
+                        answer.check_available()?
+                    } else {
+                        self.ping().await?
+                    }
                 }
                 Ok(Some(reason.clone()))
             }
         }
+    }
+
+    /// Makes one attempt. Returns the reason unless the receiver accepts the message.
+    pub async fn attempt(&self, message: &Message) -> Option<String> {
+        let response = match self.post(message).await {
+            Ok(response) => response,
+            Err(error) => return Some(RequestError::from(error).to_string()),
+        };
+        let status = response.status();
+        let text = text_of(response).await;
+        (!status.is_success()).then(|| format!("the receiver answered {status}: {text}"))
     }
 
     /// Makes a few more attempts after a failure. A parked row that fails again gets none, because they delay other rows.
@@ -188,18 +214,21 @@ impl Endpoint {
         send_while(&self.client, || self.signed(message), is_busy).await
     }
 
-    fn signed(&self, Message { id, body }: &Message) -> reqwest::Result<Request> {
-        let timestamp = UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs());
-        let signed = [format!("{id}.{timestamp}.").as_bytes(), &body[..]].concat();
-        let signatures = Vec::from_iter(
-            self.keys.iter().map(|key| format!("v1,{}", BASE64_STANDARD.encode(hmac::sign(key, &signed)))),
-        );
+    fn signed(&self, Message { id, body, headers, url, keys }: &Message) -> reqwest::Result<Request> {
+        let id = format!("msg_{}", id.simple());
+        let timestamp = UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs()).to_string();
+        let keys = keys.as_ref().unwrap_or(&self.keys);
+        let signatures = Vec::from_iter(keys.iter().map(|key| standard::signature(key, &id, &timestamp, body)));
 
-        let mut request = (self.client.post(self.url.clone()).timeout(self.timeout))
+        let url = url.as_ref().or(self.url.as_ref()).expect("the options or the rows have a URL");
+        let mut request = (self.client.post(url.clone()).timeout(self.timeout))
             .header(CONTENT_TYPE, "application/json")
+            .headers(headers.clone())
             .header("webhook-id", id)
-            .header("webhook-timestamp", timestamp)
-            .header("webhook-signature", signatures.join(" "));
+            .header("webhook-timestamp", timestamp);
+        if !signatures.is_empty() {
+            request = request.header("webhook-signature", signatures.join(" "));
+        }
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
@@ -211,6 +240,15 @@ pub(super) fn needs_every_change(options: &TargetOptions) -> Result<bool, Target
     Ok(options.choice("changes", &["latest", "all"])? == "all")
 }
 
+/// Whether the columns of a row describe its request.
+pub(super) fn is_request_format(options: &TargetOptions) -> Result<bool, TargetError> {
+    Ok(options.choice("format", &["events", "request"])? == "request")
+}
+
+pub(super) fn http_url(text: &str) -> Option<Url> {
+    Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
+}
+
 /// The option `path`, which continues the path of the URL.
 pub(super) fn path_in(options: &TargetOptions) -> Result<Option<&str>, TargetError> {
     options
@@ -219,19 +257,24 @@ pub(super) fn path_in(options: &TargetOptions) -> Result<Option<&str>, TargetErr
         .transpose()
 }
 
-fn key_of(secret: &str) -> Option<hmac::Key> {
-    let encoded = secret.strip_prefix("whsec_").unwrap_or(secret).trim_end_matches('=');
-    let bytes = BASE64_STANDARD_NO_PAD.decode(encoded).ok().filter(|bytes| bytes.len() >= SECRET_BYTES_MIN)?;
-    Some(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
-}
-
 /// Omits the body of the answer, which can quote a row.
 fn outage() -> TargetError {
     TargetError::unavailable("the receiver answered 500 Internal Server Error")
 }
 
+/// The beginning of the body. The connection is used again only if the body was read.
+async fn text_of(mut response: Response) -> String {
+    let mut body = Vec::new();
+    while body.len() < REASON_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        body.extend(chunk.iter().take(REASON_BYTES_MAX - body.len()));
+    }
+    String::from_utf8_lossy(&body).replace(char::is_control, "")
+}
+
 async fn answer_in(response: Result<Response, SendError>) -> Result<Answer, TargetError> {
-    let mut response = match response {
+    let response = match response {
         Ok(response) => response,
         Err(error) => {
             let was_sent = !matches!(&error, SendError::Http(error) if error.is_connect());
@@ -242,17 +285,11 @@ async fn answer_in(response: Result<Response, SendError>) -> Result<Answer, Targ
         }
     };
 
-    // The connection is used again only if the body was read.
-    let mut body = Vec::new();
-    while body.len() < REASON_BYTES_MAX
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        body.extend(chunk.iter().filter(|byte| !byte.is_ascii_control()).take(REASON_BYTES_MAX - body.len()));
-    }
-
-    let answered = format!("the receiver answered {}", response.status());
-    let reason = || format!("{answered}: {}", String::from_utf8_lossy(&body));
-    match response.status().as_u16() {
+    let status = response.status();
+    let text = text_of(response).await;
+    let answered = format!("the receiver answered {status}");
+    let reason = || format!("{answered}: {text}");
+    match status.as_u16() {
         200..300 => Ok(Answer::Accepted),
         400 | 413 | 422 => Ok(Answer::Refused(reason())),
         500 => Ok(Answer::Failed(reason())),

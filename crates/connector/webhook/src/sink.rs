@@ -12,7 +12,13 @@
 //!
 //! A sink either *appends* rows, or sends *upserts* and deletes by key. The *version* increases with each write of the
 //! sink. The *origin* of an appended row is the partition and the offset from which it comes.
+//!
+//! With `format = 'request'`, the columns of a row describe its request instead (`row_requests.rs`). If they choose its
+//! address, one receiver must not stop the others (`many_receivers.rs`, `public_addresses.rs`).
 
+mod many_receivers;
+mod public_addresses;
+mod row_requests;
 mod sign_and_send;
 
 use std::collections::HashMap;
@@ -30,14 +36,16 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use uuid::Uuid;
 
-use self::sign_and_send::{Endpoint, Message};
+use self::many_receivers::Receivers;
+use self::row_requests::{RequestColumns, SECRET_COLUMNS};
+use self::sign_and_send::{Endpoint, Message, is_request_format};
 
 pub const KIND: TargetKind = TargetKind {
     names: &["webhook"],
     keeps_earlier_rows: true,
-    options: &["path", "concurrency", "timeout", "changes"],
+    options: &["path", "format", "concurrency", "timeout", "changes"],
     tuning_options: &["concurrency", "timeout", "changes"],
-    address_options: &["url"],
+    address_options: &["url", "allow_networks"],
     server_options: &[ServerOption::Url("url")],
     location_options: &["url"],
     position_option: None,
@@ -56,9 +64,13 @@ fn name_target(options: &mut TargetOptions, _sink: &str, name: &SinkTableName) -
 }
 
 /// The paths to which the sink writes, which its stored connection must allow. Without the option `path`, the list is
-/// empty, because the URL itself is always allowed.
+/// empty, because the URL itself is always allowed. Rows that choose their address can reach any path after it.
 fn targets(spec: &TargetSpec) -> Result<Vec<String>, TargetError> {
-    Ok(Vec::from_iter(sign_and_send::path_in(&spec.options)?.map(str::to_owned)))
+    let path = sign_and_send::path_in(&spec.options)?;
+    if RequestColumns::of(spec)?.is_some_and(|columns| columns.choose_receiver()) {
+        return Ok(vec![path.map_or_else(|| "*".to_owned(), |path| format!("{path}/*"))]);
+    }
+    Ok(Vec::from_iter(path.map(str::to_owned)))
 }
 
 /// A failure repeats the whole batch.
@@ -68,6 +80,10 @@ struct Webhook {
     spec: TargetSpec,
     endpoint: Endpoint,
     delivery: Delivery,
+    /// Only with `format = 'request'`.
+    columns: Option<RequestColumns>,
+    /// Only if the rows choose their addresses.
+    receivers: Option<Receivers>,
 }
 
 /// Rows that must arrive in order, each with its index in the batch.
@@ -78,19 +94,27 @@ type Sequence = Vec<(usize, Result<Message, String>)>;
 enum SequenceId {
     Key(String),
     Partition(PartitionIndex),
+    /// A row without a key that chooses its address. It waits for no other.
+    Row(usize),
 }
 
 async fn sign_in(spec: TargetSpec) -> Result<(), TargetError> {
-    Endpoint::new(&spec.name, &spec.options)?.with_path(&spec.options)?.ping().await
+    endpoint_of(&spec)?.with_path(&spec.options)?.ping().await
+}
+
+fn endpoint_of(spec: &TargetSpec) -> Result<Endpoint, TargetError> {
+    let columns = RequestColumns::of(spec)?;
+    Endpoint::new(&spec.name, &spec.options, columns.as_ref().and_then(RequestColumns::allowed_addresses))
 }
 
 async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetError> {
-    let TargetSpec { name, options, .. } = &specs[0];
-    let endpoint = Endpoint::new(name, options)?;
+    let options = &specs[0].options;
+    let endpoint = endpoint_of(&specs[0])?;
     let delivery = Delivery {
         stores_position: false,
         batch_rows_max: BATCH_ROWS_MAX,
         needs_every_change: sign_and_send::needs_every_change(options)?,
+        secret_columns: if is_request_format(options)? { SECRET_COLUMNS } else { &[] },
         ..Delivery::default()
     };
 
@@ -98,7 +122,11 @@ async fn connect(specs: Vec<TargetSpec>) -> Result<Box<dyn TargetGroup>, TargetE
 
     let connect_table = move |spec: TargetSpec| {
         let endpoint = endpoint.with_path(&spec.options);
-        async move { Ok(Box::new(Webhook { spec, endpoint: endpoint?, delivery }) as Box<dyn Target>) }
+        async move {
+            let columns = RequestColumns::of(&spec)?;
+            let receivers = columns.as_ref().filter(|columns| columns.choose_receiver()).map(|_| Receivers::default());
+            Ok(Box::new(Webhook { spec, endpoint: endpoint?, delivery, columns, receivers }) as Box<dyn Target>)
+        }
     };
     SeparateTargets::connect(specs, connect_table).await
 }
@@ -112,7 +140,10 @@ impl Target for Webhook {
     async fn write(&mut self, batch: &SinkBatch) -> Result<Vec<RefusedRow>, TargetError> {
         let sending =
             Vec::from_iter(self.sequences(batch)?.into_iter().map(|(id, rows)| self.send_in_order(batch, id, rows)));
-        let mut refused = stream::iter(sending).buffer_unordered(self.endpoint.concurrency).try_concat().await?;
+        // Each of many receivers has its own limit.
+        let concurrency = if self.receivers.is_some() { BATCH_ROWS_MAX } else { self.endpoint.concurrency };
+        let mut refused = stream::iter(sending).buffer_unordered(concurrency).try_concat().await?;
+        self.receivers.iter().for_each(Receivers::forget_unused);
 
         refused.sort_by_key(|refused| refused.row);
         Ok(refused)
@@ -123,6 +154,10 @@ impl Target for Webhook {
     }
 
     async fn end_load(&mut self, version: WriteVersion, parked: &SinkBatch) -> Result<(), TargetError> {
+        if self.columns.is_some() {
+            return Ok(());
+        }
+
         let keys = parked.json_of(&self.spec.key)?;
         let kept = Vec::from_iter((0..parked.rows.num_rows()).filter_map(|row| keys.object(row).ok()));
 
@@ -147,15 +182,23 @@ impl Webhook {
     fn sequences(&self, batch: &SinkBatch) -> Result<HashMap<SequenceId, Sequence>, TargetError> {
         let keys = batch.json_of(&self.spec.key)?;
         let rows = batch.json()?;
+        let requests = self.columns.as_ref().map(|columns| columns.of_batch(batch, &self.endpoint)).transpose()?;
 
         let mut sequences = HashMap::<_, Sequence>::new();
-        for row in 0..batch.rows.num_rows() {
+        // A deleted row has no values from which a request could be made.
+        for row in (0..batch.rows.num_rows()).filter(|row| requests.is_none() || !batch.deletes[*row]) {
             let has_key = self.spec.key.iter().any(|column| batch.rows.column(*column).is_valid(row));
             let sequence = match batch.origins.get(row).filter(|_| !has_key) {
+                Some(_) if self.receivers.is_some() => SequenceId::Row(row),
                 Some(origin) => SequenceId::Partition(origin.partition),
                 None => SequenceId::Key(keys.object(row).unwrap_or_default()),
             };
-            let message = self.change(batch, &keys, &rows, row).map_err(|error| error.to_string());
+            let message = match &requests {
+                Some(requests) => identity(batch, &keys, row)
+                    .map_err(|error| error.to_string())
+                    .and_then(|identity| requests.message(row, self.id_of(&identity))),
+                None => self.change(batch, &keys, &rows, row).map_err(|error| error.to_string()),
+            };
             sequences.entry(sequence).or_default().push((row, message));
         }
         Ok(sequences)
@@ -163,12 +206,9 @@ impl Webhook {
 
     fn change(&self, batch: &SinkBatch, keys: &JsonRows, rows: &JsonRows, row: usize) -> Result<Message, EncodeError> {
         let data = || rows.object(row).map(|object| format!(r#","data":{object}"#));
-        if let Some(origin) = batch.append_id(row) {
-            return Ok(self.message("row.appended", &origin, &data()?));
-        }
-
-        let identity = format!(r#"{},"key":{}"#, version_field(batch.version), keys.object(row)?);
+        let identity = identity(batch, keys, row)?;
         Ok(match batch.deletes[row] {
+            _ if !batch.origins.is_empty() => self.message("row.appended", &identity, &data()?),
             true => self.message("row.deleted", &identity, &identity),
             false => self.message("row.upserted", &identity, &format!("{identity}{}", data()?)),
         })
@@ -176,12 +216,17 @@ impl Webhook {
 
     /// Each of `fields` starts with a comma.
     fn message(&self, event_type: &str, identity: &str, fields: &str) -> Message {
-        let table_fields = match &self.spec.table.name {
-            Some(name) => format!(r#","schema":{},"table":{}"#, json!(name.schema), json!(name.table)),
-            None => String::new(),
-        };
-        let id = Uuid::new_v5(&self.spec.id, format!("{table_fields}{identity}").as_bytes());
-        Message::new(id, event_type, &self.spec.name, &format!("{table_fields}{fields}"))
+        Message::new(self.id_of(identity), event_type, &self.spec.name, &format!("{}{fields}", self.table_fields()))
+    }
+
+    fn id_of(&self, identity: &str) -> Uuid {
+        Uuid::new_v5(&self.spec.id, format!("{}{identity}", self.table_fields()).as_bytes())
+    }
+
+    fn table_fields(&self) -> String {
+        let fields =
+            |name: &SinkTableName| format!(r#","schema":{},"table":{}"#, json!(name.schema), json!(name.table));
+        self.spec.table.name.as_ref().map(fields).unwrap_or_default()
     }
 
     async fn send_in_order(
@@ -195,15 +240,28 @@ impl Webhook {
         let mut refused = Vec::new();
         for (row, message) in rows {
             let is_parked = batch.is_parked.get(row) == Some(&true);
-            let reason = match message {
-                Err(reason) => Some(reason),
-                Ok(_) if shares_key && !refused.is_empty() => Some(RefusedRow::WAITING.to_owned()),
-                Ok(message) => self.endpoint.deliver_row(&message, is_parked).await?,
+            let reason = match (message, &self.receivers) {
+                (Err(reason), _) => Some(reason),
+                (Ok(_), _) if shares_key && !refused.is_empty() => Some(RefusedRow::WAITING.to_owned()),
+                (Ok(message), None) => self.endpoint.deliver_row(&message, is_parked).await?,
+                (Ok(message), Some(receivers)) => {
+                    let name = match (batch.append_id(row), &id) {
+                        (None, SequenceId::Key(key)) => key.clone(),
+                        (origin, _) => origin.unwrap_or_default(),
+                    };
+                    receivers.deliver(&self.endpoint, name, message).await
+                }
             };
             refused.extend(reason.map(|reason| RefusedRow { row, reason }));
         }
         Ok(refused)
     }
+}
+
+/// What the id of a request is derived from: the origin of an appended row, or the version and the key of an upsert.
+fn identity(batch: &SinkBatch, keys: &JsonRows, row: usize) -> Result<String, EncodeError> {
+    let of_upsert = || Ok(format!(r#"{},"key":{}"#, version_field(batch.version), keys.object(row)?));
+    batch.append_id(row).map_or_else(of_upsert, Ok)
 }
 
 /// A string, because JavaScript rounds such numbers. Its fixed length lets a receiver compare it as text.
