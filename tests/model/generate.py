@@ -14,7 +14,7 @@ from steps import ACTIONS, Step, actions
 REGULAR_READER = "changes"
 # Costly operations take turns at this distance, which is more than the length of the short form.
 COSTLY_INTERVAL_STEPS = 450
-SEPARATE_INTERVAL_STEPS = 80
+SEPARATE_INTERVAL_STEPS = 60
 # The steps before and after a burst. The source follows it, reads it later, or loses it in a restore. A start costs as much as ten steps.
 BURST_SURROUNDINGS = [
     *4 * [([], [])],

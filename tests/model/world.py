@@ -42,6 +42,8 @@ class World:
         # The id of the table and the key, for each key that a row has left or taken in an update.
         self.moved_keys = set()
         self.backup = None
+        # The ids that the webhook source has stored.
+        self.deliveries = []
         self.subscribers = {}
         # The views whose owner lacks a right.
         self.stopped_views = set()

@@ -136,6 +136,7 @@ def test_equal_rows_do_not_lead_an_erasure_to_other_people():
         assert_gone(app)
 
 
+@long_tier
 def test_a_lost_link_is_reported_only_if_it_can_hide_a_version():
     with Deployment() as app:
         app.sql(f"{USERS} WITH (retain = '1 day')", "SELECT * FROM users", f"INSERT INTO users VALUES ('ada', '{PERSON}'), ('bob', 'bob')",

@@ -4,6 +4,7 @@ import collections
 import contextlib
 
 from deployment import Deployment
+from harness import long_tier
 
 CACHED = {"sql.column_cache_test_rows": 200}
 SCHEMA = [
@@ -60,6 +61,7 @@ CHANGES = [
 ]
 
 
+@long_tier
 def test_answers_are_equal_after_changes_a_migration_and_an_erasure():
     with servers(CACHED, CACHED | {"sql.column_memory_bytes_max": "8KiB"}) as (plain, *cached):
         for statements in [["SELECT 1"], *CHANGES]:

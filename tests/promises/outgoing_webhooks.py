@@ -84,6 +84,24 @@ def test_a_changing_row_is_sent_to_a_fixed_address_without_pings_or_deletions():
         assert [(each.body, each.headers["content-type"]) for each in receiver.requests] == [(body, "text/plain; charset=utf-8") for body in (b"disk", b"disk full")]
 
 
+def test_a_tenant_that_moves_gets_its_rows_with_the_same_ids_and_no_second_reminder():
+    target = "INTO WEBHOOK (format = 'request', allow_networks = '127.0.0.1'{})"
+    with Deployment() as app, listener() as copies, listener() as reminders:
+        app.sql("CREATE TABLE tenants (id int PRIMARY KEY, path text, trial_ends timestamptz)", "INSERT INTO tenants VALUES (1, '/old', now())",
+                f"CREATE SINK copies FROM (SELECT id, id AS webhook_id, '{copies.url}' || path AS url, 'hi' AS body FROM tenants) " + target.format(", key = 'id'"),
+                f"""CREATE SINK remind FROM (
+                        SELECT 'call-' || id AS stream, 'TrialEnds' AS type, jsonb_build_object('url', '{reminders.url}' || path) AS data,
+                               id::text AS cause, trial_ends AS cause_position
+                        FROM tenants WHERE trial_ends - INTERVAL '3 days' <= now()
+                    ) INTO EVENTS (category = 'call', if_unchanged = 'true')""",
+                "CREATE SINK send_calls FROM (SELECT data ->> 'url' AS url, data - 'url' AS body FROM events('call')) " + target.format(""))
+        for statement in "SELECT 1", "UPDATE tenants SET path = '/new'", "INSERT INTO tenants VALUES (2, '/other', now())":
+            app.sql(statement, "WAIT FOR SINK copies", "WAIT FOR SINK remind", "WAIT FOR SINK send_calls")
+
+        old, new, other = (request.headers["webhook-id"] for request in copies.requests)
+        assert old == new != other and reminders.paths() == ["/old", "/other"], (copies.requests, reminders.requests)
+
+
 def test_an_address_from_a_row_is_public_unless_the_connection_allows_it():
     with Deployment() as app, listener() as receiver:
         app.create_user("ann")

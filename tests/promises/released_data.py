@@ -4,7 +4,7 @@ import json
 
 import psycopg
 from deployment import Deployment
-from harness import ROOT, later_clock, run, wait_until
+from harness import ROOT, later_clock, long_tier, run, wait_until
 from webhooks import SECRET, Receiver
 
 FIXTURES = ROOT / "crates" / "test" / "harness" / "fixtures"
@@ -22,6 +22,7 @@ def test_the_data_of_each_release_does_not_expire():
     continue_each_release(days_later=3650)
 
 
+@long_tier
 def test_sinks_that_were_paused_during_replacements_send_only_the_difference():
     for days_later in (0, 3650):
         app = Deployment(settings=FAST_CLEANING)

@@ -4,7 +4,7 @@ import json
 import shutil
 
 from deployment import PASSWORD, Deployment
-from harness import Daybook, wait_until
+from harness import Daybook, long_tier, wait_until
 from starting_members import start_bucket, temporary_directory
 from three_members import sql
 from timelines import back_up
@@ -72,6 +72,7 @@ def test_a_copy_touches_no_slot_and_no_target_until_it_is_resumed():
         app.start()
 
 
+@long_tier
 def test_a_copy_uses_the_bucket_only_if_a_setting_allows_it():
     with temporary_directory() as directory:
         bucket = start_bucket(directory) | {"tier.interval_ms": 200}

@@ -146,6 +146,7 @@ def test_a_crash_during_a_replacement():
     simulate(1, ["replace"])
 
 
+@long_tier
 def test_a_crash_during_a_change_of_type():
     simulate(1, ["retype"])
 

@@ -49,7 +49,7 @@ def test_every_past_state_remains_after_a_crash_and_a_migration():
             session.execute(TICKETS)
             past = change_at_random(session, rng, 40)
             expect_past(session, past)
-            plan = session.execute(f"EXPLAIN SELECT * FROM tickets AS OF LSN {min(past)} WHERE id = 1").fetchall()
+            plan = session.execute(f"EXPLAIN SELECT * FROM tickets AS OF LSN {max(past)} WHERE id = 1").fetchall()
             assert "Key scan on the history of tickets" in str(plan), plan
 
         app.kill()
@@ -83,6 +83,9 @@ def test_only_an_erasure_removes_a_version():
         app.sql("ALTER TOPIC OF TABLE tickets SET (retention.ms = 1, min.compaction.lag.ms = 0)")
         app.expect("SELECT count(*) FROM row_versions(tickets)", [(4,)])
 
+        report = app.run("erase", "--topic", "tickets", "--key", "1", "--fields", "$.status", "--wait").stdout
+        assert "discarded" not in report, report
+        app.expect("SELECT status FROM row_versions(tickets)", [(None,), (None,), ("first",), ("second",)])
         erase(app, "ERASE FROM tickets WHERE id = 1")
         assert_gone(app)
         app.restart()
@@ -99,6 +102,7 @@ def test_a_captured_version_has_the_commit_of_the_database_and_the_user_of_the_a
         # The source writes these transactions at one LSN.
         commits = []
         with app.paused(), app.upstream.connect() as database:
+            database.execute("ALTER TABLE tickets ADD note text")
             for user, status in ("ann", "open"), (None, "stuck"), ("bob", "done"):
                 with database.transaction():
                     if user:
@@ -115,6 +119,7 @@ def test_a_captured_version_has_the_commit_of_the_database_and_the_user_of_the_a
         assert (copied[0], copied[3]) == ("copied", None), copied
         assert [row[:3] for row in rows] == [commit[:3] for commit in commits], (rows, commits)
         assert all(before <= row[3] <= after for row, (*_, before, after) in zip(rows, commits, strict=True)), (rows, commits)
+        assert "daybook-user" not in str(app.sql("SELECT headers FROM records('app-tables')"))
         app.expect("SELECT state, warnings FROM daybook.sources", [("streaming", None)])
 
 

@@ -27,7 +27,7 @@ EVENTS = [{"type": "t", "data": 1}]
 RULES = [{"principal": "User:routes", "permission": "allow", "operation": "read", "resource_type": "topic", "pattern": "literal",
           "name": "routes", "host": "*"}]
 VALUES = {"stream": "routes-1", "version": "0", "node": "99", "shard": "99", "lsn": "1", "name": "routes", "subject": "routes", "schema": "1", "namespace": "-", "topic": "routes",
-          "group": "routes", "partition": "0", "offset": "0", "category": "routes", "positions": "0-256", "job": "99"}
+          "group": "routes", "partition": "0", "offset": "0", "category": "routes", "positions": "0-256", "job": "99", "source": "routes"}
 
 # Method, path with any query, need, and body.
 ROUTES = [
@@ -74,6 +74,7 @@ ROUTES = [
     *(("DELETE", "/subjects/{subject}" + part, RETIRE) for part in ["", "/versions/{version}"]),
     *((method, path + part, need) for method in ["PUT", "DELETE"] for path in ["/config", "/mode"]
       for part, need in [("", ("alter-configs --cluster",)), ("/{subject}", SET_UP)]),
+    ("POST", "/webhooks/{source}", NOTHING, {}),
     ("GET", "/sources/{name}/wait", MONITOR),
     ("GET", "/sinks/{name}/wait", ("describe --sink routes",)),
     *(("GET", path, SIGN_IN) for path in ["/topics", "/groups", "/subscriptions", "/sources", "/sinks", "/sql/history", "/sql/relations"]),

@@ -183,6 +183,8 @@ impl Webhook {
         let keys = batch.json_of(&self.spec.key)?;
         let rows = batch.json()?;
         let requests = self.columns.as_ref().map(|columns| columns.of_batch(batch, &self.endpoint)).transpose()?;
+        let id_column = self.columns.as_ref().and_then(RequestColumns::id_index);
+        let given_ids = batch.json_of(id_column.as_slice())?;
 
         let mut sequences = HashMap::<_, Sequence>::new();
         // A deleted row has no values from which a request could be made.
@@ -194,9 +196,13 @@ impl Webhook {
                 None => SequenceId::Key(keys.object(row).unwrap_or_default()),
             };
             let message = match &requests {
-                Some(requests) => identity(batch, &keys, row)
-                    .map_err(|error| error.to_string())
-                    .and_then(|identity| requests.message(row, self.id_of(&identity))),
+                Some(requests) => {
+                    let given = id_column.filter(|column| batch.rows.column(*column).is_valid(row));
+                    let identity = if given.is_some() { given_ids.object(row) } else { identity(batch, &keys, row) };
+                    identity
+                        .map_err(|error| error.to_string())
+                        .and_then(|identity| requests.message(row, self.id_of(&identity)))
+                }
                 None => self.change(batch, &keys, &rows, row).map_err(|error| error.to_string()),
             };
             sequences.entry(sequence).or_default().push((row, message));

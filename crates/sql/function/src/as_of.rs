@@ -39,8 +39,9 @@ pub fn unless_unfit(value: Expr, is_unfit: Expr) -> Expr {
 /// source first copied it.
 pub fn unless_unknown(value: Expr, is_unknown: Expr) -> Expr {
     let call: Call = |args, _| {
-        let message = "FOR SYSTEM_TIME AS OF needs a row at a time before its capture began; to use its first copy for \
-                       all earlier times, run ALTER TABLE … SET (before_capture = 'first_copy')";
+        let message = "FOR SYSTEM_TIME AS OF needs a row at a time before its capture began; for the table before that \
+                       clause, run ALTER TABLE … SET (before_capture = 'first_copy') to use the copied row for all \
+                       earlier times, or 'no_match' to find none";
         unless(&args, message)
     };
     guard("daybook_unless_unknown", call).call(vec![value, is_unknown])

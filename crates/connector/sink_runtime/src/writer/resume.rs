@@ -45,9 +45,9 @@ use crate::table_progress::{LoadState, StoredTables};
 use crate::upserts::basis_with;
 
 const LOST_CHANGES: &str = "Daybook has lost entries in a restore or a promotion, and the target can have changes from them \
-    that the sink cannot undo, because it has load = 'false'. Send all current rows with ALTER SINK … RELOAD; at the \
-    event load.completed that follows them, the receiver must delete its rows with lower versions. Or accept the \
-    difference by removing this entry of daybook.parked_rows with ALTER SINK … SKIP";
+    that the sink cannot undo, because it has load = 'false'. If its requests are notifications, accept that by \
+    removing this entry of daybook.parked_rows with ALTER SINK … SKIP. If the receiver keeps a copy, send all current \
+    rows with ALTER SINK … RELOAD; in the format 'events', it must then delete its older rows at load.completed";
 
 impl TargetWriter {
     /// Continues at the offsets that the target has.

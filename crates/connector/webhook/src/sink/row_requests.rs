@@ -20,14 +20,17 @@ use crate::standard;
 
 const TEXT: &[&str] = &["text", "varchar"];
 const JSON: &[&str] = &["jsonb", "json"];
+/// Its value replaces the origin or the version of the row in the id of its request.
+const ID_COLUMN: &str = "webhook_id";
 /// The name of each column, and the names of the types that it can have.
-const COLUMNS: [(&str, &[&str]); 6] = [
+const COLUMNS: [(&str, &[&str]); 7] = [
     ("body", &["jsonb", "json", "text", "varchar", "bytea"]),
     ("headers", JSON),
     ("url", TEXT),
     ("path", &["_text", "_varchar"]),
     ("query", JSON),
     ("secret", TEXT),
+    (ID_COLUMN, &["text", "varchar", "uuid", "int8", "int4"]),
 ];
 /// Parked rows are shown without these.
 pub(super) const SECRET_COLUMNS: &[&str] = &["headers", "url", "path", "query", "secret"];
@@ -74,8 +77,8 @@ impl RequestColumns {
                 None if spec.key.contains(&index) => {}
                 None => {
                     return invalid(format!(
-                        "the column {} would not be sent; the columns are body, headers, url, path, query and secret, \
-                         and those of the option key",
+                        "the column {} would not be sent; the columns are body, headers, url, path, query, secret and \
+                         webhook_id, and those of the option key",
                         field.name()
                     ));
                 }
@@ -100,6 +103,10 @@ impl RequestColumns {
     /// Whether rows can go to different receivers.
     pub fn choose_receiver(&self) -> bool {
         self.indexes.contains_key("url") || self.indexes.contains_key("path")
+    }
+
+    pub fn id_index(&self) -> Option<usize> {
+        self.indexes.get(ID_COLUMN).copied()
     }
 
     pub fn allowed_addresses(&self) -> Option<&AllowedAddresses> {

@@ -84,8 +84,8 @@ impl Deliveries {
 
         let mut streams = Vec::<StreamAppend>::new();
         let mut indexes = HashMap::new();
-        for data in values {
-            let id = self.id_of(request, &data)?;
+        for (number, data) in (1..).zip(values) {
+            let id = self.id_of(request, &data, number)?;
             let event = self.event(request, data);
             if let Some(index) = indexes.get(&id) {
                 let known: &mut StreamAppend = &mut streams[*index];
@@ -124,14 +124,16 @@ impl Deliveries {
         Ok(Stored { new, repeated: count - new })
     }
 
-    fn id_of(&self, request: &Received, data: &[u8]) -> Result<Option<String>, Refusal> {
+    fn id_of(&self, request: &Received, data: &[u8], number: usize) -> Result<Option<String>, Refusal> {
         let (id, kind, name) = match &self.id {
             None => return Ok(None),
             Some(IdPlace::Header(name)) => (request.header(name).map(str::to_owned), "header", name.as_str()),
             Some(IdPlace::Field(name)) => (field_of(data, name), "field", name.as_str()),
             Some(IdPlace::Standard) => (standard_header(request, "id").map(str::to_owned), "header", "webhook-id"),
         };
-        id.map(Some).ok_or_else(|| Refusal::Invalid(format!("the request lacks its id, the {kind} {name}")))
+        id.map(Some).ok_or_else(|| {
+            Refusal::Invalid(format!("value {number} of the request has no id: the {kind} {name} is missing or empty"))
+        })
     }
 
     fn event(&self, request: &Received, data: Bytes) -> NewEvent {

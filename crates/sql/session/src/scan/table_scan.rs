@@ -106,6 +106,16 @@ impl TopicScan {
             }
         };
 
+        // The stored rows would have to undo all later changes, also those of other keys.
+        if is_as_of
+            && own.is_none()
+            && keys.is_some()
+            && let Some(scan) = self.history_scan(table, keys.clone(), projection).await
+            && scan.versions.finds_keys()
+        {
+            return scan.plan(&self.at).map(Some);
+        }
+
         // A value that does not fit its column (an *unfit* one) fails the scan only if the query reads that column.
         let table = &table.with_rows(|rows| rows.reading_only(projection));
         let stored = match self.stored_rows(state, table, (keys.as_deref(), filters)).await {
@@ -116,19 +126,9 @@ impl TopicScan {
                 if self.at.rules().may_choose_again {
                     return Err(external(SqlError::new(PASSED, error.to_string())));
                 }
-                if let Some(history) = table.history.as_ref().filter(|_| own.is_none())
-                    && let lsn = self.at.lsn()
-                    && let Some(versions) = history.reach(lsn).await.ok().filter(|versions| versions.start() <= lsn)
+                if own.is_none()
+                    && let Some(scan) = self.history_scan(table, keys, projection).await
                 {
-                    let scan = HistoryScan {
-                        schema: self.schema(),
-                        reader: Arc::clone(&history.reader),
-                        versions,
-                        read: IndexedVersions::rows,
-                        lsn,
-                        keys,
-                        projection: projection.map(<[usize]>::to_vec),
-                    };
                     return scan.plan(&self.at).map(Some);
                 }
                 return self.fall_back_to_replay(
@@ -163,6 +163,31 @@ impl TopicScan {
         });
         let plan = StreamingTableExec::try_new(self.schema(), partitions.collect(), projection, [], false, None)?;
         Ok(Some(Arc::new(plan)))
+    }
+
+    /// `None` unless the table has all versions of its rows back to the LSN of the statement.
+    async fn history_scan(
+        &self,
+        table: &TableHandle,
+        keys: Option<Vec<ArrayRef>>,
+        projection: Option<&[usize]>,
+    ) -> Option<HistoryScan> {
+        let history = table.history.as_ref()?;
+        let lsn = self.at.lsn();
+        let versions = history.reach(lsn).await.ok().filter(|versions| versions.start() <= lsn)?;
+        report_omitted(&self.at, &self.relation, table);
+
+        let reader = Arc::clone(&history.reader);
+        let projection = projection.map(<[usize]>::to_vec);
+        Some(HistoryScan {
+            schema: self.schema(),
+            reader,
+            versions,
+            read: IndexedVersions::rows,
+            lsn,
+            keys,
+            projection,
+        })
     }
 
     fn plan_stored(

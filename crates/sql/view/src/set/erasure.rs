@@ -285,7 +285,9 @@ fn table_locations(survey: &Survey, reported: &BTreeMap<String, Lsn>) -> Vec<Loc
 
 /// The latest erasures that `table` cannot apply in place.
 fn discarding_history(survey: &Survey, table: &SurveyedView) -> Vec<Lsn> {
-    let Ok(definition) = table.definition.table() else { return Vec::new() };
+    let Some(definition) = table.definition.table().ok().filter(|_| !table.definition.keeps_history()) else {
+        return Vec::new();
+    };
     let erasures =
         erasures_of(&survey.erasures, &table.topics).take_while(|erasure| erasure.lsn >= table.definition.created);
     let discarding = erasures.filter(|erasure| {

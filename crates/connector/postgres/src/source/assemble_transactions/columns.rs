@@ -155,7 +155,10 @@ impl Assembly {
         let fingerprint = table.fingerprint();
         if !is_outbox && self.progress.tables.get(&oid).is_some_and(|known| known.described != fingerprint) {
             let record = self.description(&table, lsn);
+            // The user of the transaction has not necessarily altered the table.
+            let user = self.part.user.take();
             self.part.push(record);
+            self.part.user = user;
             self.open.iter_mut().for_each(|open| open.fingerprints.push((oid, fingerprint)));
         }
         self.described.insert(oid, Some(streamed));

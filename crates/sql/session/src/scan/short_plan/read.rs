@@ -239,12 +239,10 @@ impl Read {
         self.input.check(run)?;
         let view = &self.input.view;
         if let Some(key) = key {
-            let found = match view.lookup(run.reading.lsn, &key) {
-                Err(error @ (SnapshotError::TooOld { .. } | SnapshotError::Skipped { .. })) => {
-                    return self.past_rows(&key, run).ok_or_else(|| self.input.refusal(error));
-                }
-                found => found.map_err(|error| self.input.refusal(error))?,
-            };
+            if let Some(rows) = self.past_rows(&key, run) {
+                return Ok(rows);
+            }
+            let found = view.lookup(run.reading.lsn, &key).map_err(|error| self.input.refusal(error))?;
             let mut found = found.ok_or(Refusal::Unreadable)?;
             // A view can have a group for NULL, but nothing equals NULL.
             if key.iter().any(ScalarValue::is_null) {
@@ -268,10 +266,10 @@ impl Read {
         Ok(rows)
     }
 
-    /// The row of `key` in the history of a table. If this fails, the physical plan waits, or reports the reason.
+    /// For `AS OF`, the row of `key` in the history of a table, unless that needs a wait or fails.
     fn past_rows(&self, key: &[ScalarValue], run: &Run<'_>) -> Option<RecordBatch> {
         let Reading { at, lsn, .. } = run.reading;
-        let history = self.input.table.as_ref()?.stored.history.as_ref()?;
+        let history = self.input.table.as_ref()?.stored.history.as_ref().filter(|_| at.rules().is_as_of)?;
         let versions = history.reached(lsn).filter(|versions| versions.start() <= lsn && versions.finds_keys())?;
 
         let keys = key.iter().map(|value| value.to_array().ok()).collect::<Option<Vec<_>>>()?;

@@ -31,6 +31,8 @@ use crate::set::erasure::stored_records::advance_tables;
 use crate::set::views::Views;
 
 const REMOVED_IN_PLACE: &str = "the selected rows are removed, with their earlier versions";
+const WRITTEN_WITH_HISTORY: &str =
+    "are written again while queries wait, and the erasure also applies to their earlier versions";
 const WRITTEN_AGAIN: &str = "are written again while queries wait, and the earlier versions of all rows are discarded";
 
 /// An erasure that is not in the log yet.
@@ -156,8 +158,11 @@ pub fn plan_erasure(views: &Views, request: &ErasureRequest) -> Result<ErasurePl
     for table in survey.definitions.tables().filter(|table| table.is_keyed()) {
         if let Some(topic) = survey.catalog.topic(&table.topic).filter(|topic| erased.contains(&topic.id)) {
             let rule = erasure.rules.iter().find(|rule| rule.topic == topic.id && !rewritten.contains(&topic.id));
-            let effect =
-                if rule.is_some_and(|rule| erases_in_place(table, rule)) { REMOVED_IN_PLACE } else { WRITTEN_AGAIN };
+            let effect = match rule {
+                Some(rule) if erases_in_place(table, rule) => REMOVED_IN_PLACE,
+                _ if topic.settings.keeps_history => WRITTEN_WITH_HISTORY,
+                _ => WRITTEN_AGAIN,
+            };
             plan.steps.push((format!("rows of table {}", table.name), effect.to_owned()));
         }
     }
