@@ -2,4 +2,4 @@
 
 from operations import access, backups, bulk, completeness, definitions, functions, history, interruptions, migrations, paused_sinks, removals, replacements, scheduled, writes
 
-__all__ = ["access", "backups", "bulk", "completeness", "definitions", "functions", "interruptions", "migrations", "paused_sinks", "removals", "replacements", "scheduled", "writes"]
+__all__ = ["access", "backups", "bulk", "completeness", "definitions", "functions", "history", "interruptions", "migrations", "paused_sinks", "removals", "replacements", "scheduled", "writes"]
