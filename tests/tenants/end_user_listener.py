@@ -47,7 +47,7 @@ def test_the_listener_serves_only_the_pages_of_end_users():
         paths = app.http("GET", "/openapi.json").json()["paths"] | {"/": ["get"], "/event_store.client.streams.Streams/Read": ["post"]}
         routes = [(method.upper(), re.sub(r"{\w+}", "x", path)) for path, methods in paths.items() for method in methods]
         served = {path for method, path in routes if "does not serve" not in app.http(method, path, ann, listener="end_users").text}
-        assert served == {"/sql", "/sql/subscribe", "/healthz", "/readyz"}, served
+        assert served == {"/sql", "/sql/subscribe", "/healthz", "/readyz", "/webhooks/x"}, served
 
         api_token = Token(app.run("token", "create", "admin").stdout.split()[0])
         console = {"Daybook-Console": "1"}

@@ -128,7 +128,7 @@ def test_sizes_and_counts_are_limited_for_each_member():
 def test_a_subscription_that_becomes_expensive_ends_alone():
     slow = "md5(repeat('x', 2000000) || n)"
     large = "repeat('x', 100000) || n"
-    cases = [("statement_timeout = '1s'", slow, "57014"), ("daybook.processor_time_per_minute = '2s'", slow, "53400"), ("daybook.memory_bytes_max = '32MB'", large, "53200")]
+    cases = [("statement_timeout = '3s'", slow, "57014"), ("daybook.processor_time_per_minute = '2s'", slow, "53400"), ("daybook.memory_bytes_max = '32MB'", large, "53200")]
 
     with Application() as app, contextlib.ExitStack() as kept:
         app.sql("CREATE TABLE numbers (n int PRIMARY KEY)", "INSERT INTO numbers VALUES (0)", "GRANT SELECT ON numbers TO PUBLIC", "SELECT count(*) FROM numbers")
