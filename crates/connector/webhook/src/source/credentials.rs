@@ -98,7 +98,8 @@ impl Credentials {
             }
             Signer::Standard => {
                 let field = |name| standard_header(request, name).ok_or_else(|| missing(&format!("webhook-{name}")));
-                let (id, time) = (field("id")?, field("timestamp")?);
+                let id = field("id")?;
+                let time = field("timestamp")?;
                 let expected = keys.iter().map(|key| standard::signature(key, id, time, body));
                 (Some(time), field("signature")?.split(' ').collect(), expected.collect())
             }
